@@ -43,12 +43,16 @@ impl Plan {
     }
 }
 
+/// The name of a variable, and the path that it holds.
+pub type Variable = (&'static str, PathBuf);
+
 /// A cell whose processes run, or were killed.
 pub struct Cell {
     dir: Option<TempDir>,
     home: PathBuf,
     binary: PathBuf,
     plan: Plan,
+    variable: Option<Variable>,
     address: SocketAddr,
     dev: Option<Child>,
     agents: Vec<u32>,
@@ -59,12 +63,18 @@ pub struct Cell {
 impl Cell {
     /// A new cell, and how long it took from exec to `ready`. Its nodes may still be on their way.
     pub async fn new(settings: &Settings, plan: Plan) -> anyhow::Result<(Cell, Duration)> {
+        Cell::with(settings, plan, None).await
+    }
+
+    /// The same, with a variable in the environment of its processes.
+    pub async fn with(settings: &Settings, plan: Plan, variable: Option<Variable>) -> anyhow::Result<(Cell, Duration)> {
         let dir = tempfile::Builder::new().prefix("cell-").tempdir_in(&settings.dir)?;
         let home = dir.path().join("home");
         let address = free_address()?;
         let binary = settings.binary.clone();
         let etcd = (settings.store == Stored::Etcd).then(|| start_etcd(dir.path()));
-        let mut cell = Cell { home, binary, plan, address, dev: None, agents: Vec::new(), etcd, dir: Some(dir) };
+        let mut cell =
+            Cell { home, binary, plan, variable, address, dev: None, agents: Vec::new(), etcd, dir: Some(dir) };
         let took = cell.start().await?;
         Ok((cell, took))
     }
@@ -101,6 +111,7 @@ impl Cell {
         if let Some(etcd) = &self.etcd {
             command.arg("--store").arg(format!("etcd:{}", etcd.endpoints().join(",")));
         }
+        command.envs(self.variable.clone());
         let out = parent.join("dev.out");
         command.stdin(Stdio::null()).stdout(File::create(&out)?).stderr(log);
         let begun = Instant::now();

@@ -31,6 +31,8 @@ impl Ceph {
         let at = format!("[v2:{address}:{PORT}]");
         let clients = format!("[global]\nfsid = {cluster}\nmon host = {at}\n");
         std::fs::write(dir.join("etc/ceph.conf"), &clients).expect("it can be written");
+        let key = format!("keyring = {}/etc/ceph.{USER}.keyring\n", dir.display());
+        std::fs::write(ceph.conf_anywhere(), clients.clone() + &key).expect("it can be written");
         std::fs::write(dir.join("ceph.conf"), clients + &servers(dir, address)).expect("it can be written");
 
         let keyring = ceph.path("keyring");
@@ -66,9 +68,25 @@ impl Ceph {
         self.dir.join("etc")
     }
 
+    /// The file for clients that do not have it in `/etc/ceph`: it says where their key is.
+    pub fn conf_anywhere(&self) -> PathBuf {
+        self.dir.join("clients.conf")
+    }
+
     /// The images in the pool.
     pub fn images(&self) -> Vec<String> {
         self.tool("rbd", &["ls", POOL]).lines().map(str::to_owned).collect()
+    }
+
+    /// Makes the cluster take no more writes, as if its disks were full, or take them again.
+    pub fn fill(&self, is_full: bool) {
+        self.tool("ceph", &["osd", "set-full-ratio", if is_full { "0.00001" } else { "0.95" }]);
+    }
+
+    /// Makes an image that belongs to nobody, or removes it.
+    pub fn stray(&self, name: &str, is_there: bool) {
+        let image = format!("{POOL}/{name}");
+        self.tool("rbd", &if is_there { vec!["create", "--size", "1", &image] } else { vec!["rm", &image] });
     }
 
     fn path(&self, name: &str) -> String {

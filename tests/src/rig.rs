@@ -179,6 +179,14 @@ impl Rig {
         if output.status.success() { Ok(said(&output.stdout)) } else { Err(said(&output.stderr)) }
     }
 
+    /// What a command prints, however it ends.
+    pub fn said(&self, host: &Host, words: &[&str]) -> String {
+        let enter = self.enter(host);
+        let mut command = Command::new(&enter[0]);
+        command.args(&enter[1..]).arg(binary::path()).args(words).arg("--home").arg(self.home(host));
+        String::from_utf8_lossy(&command.output().expect("the program is there").stdout).into_owned()
+    }
+
     /// An operator's question, as JSON.
     pub fn operator(&self, host: &Host, words: &[&str]) -> Result<Value, String> {
         let said = self.command(host, &[words, &["--output", "json"]].concat())?;

@@ -44,6 +44,10 @@ pub(crate) fn bench(args: &[OsString]) -> anyhow::Result<()> {
         }
         command.arg("--binary").arg(house::target().join("release/mainstay"));
     }
+    let figures = args.iter().skip_while(|arg| *arg != "--only").nth(1).and_then(|only| only.to_str());
+    if !asks && figures.is_none_or(|only| only.contains("volumes")) {
+        crate::packages::for_pools()?;
+    }
     if !asks {
         guest_image::build(&house::guest_image(), &mut |line| eprintln!("{line}"))?;
     }

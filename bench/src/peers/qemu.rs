@@ -1,6 +1,5 @@
 //! A guest of QEMU as one starts it by hand: the same system and the same disk of configuration, on files as QEMU makes them.
 
-use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -18,6 +17,8 @@ pub struct Guest {
     dir: PathBuf,
     qemu: Child,
     monitor: BufReader<UnixStream>,
+    /// Whether one was ever plugged in.
+    has_disk: bool,
 }
 
 impl Guest {
@@ -48,7 +49,7 @@ impl Guest {
                 Err(error) => return Err(error).context("QEMU did not start"),
             }
         };
-        let mut guest = Guest { dir: dir.to_path_buf(), qemu, monitor: BufReader::new(stream) };
+        let mut guest = Guest { dir: dir.to_path_buf(), qemu, monitor: BufReader::new(stream), has_disk: false };
         guest.next()?;
         guest.tell("qmp_capabilities", &json!({}))?;
         Ok(guest)
@@ -60,32 +61,28 @@ impl Guest {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Plugs in a disk of a GiB, which is empty the first time.
-    pub fn plug(&mut self, name: &str) -> anyhow::Result<()> {
-        let file = self.dir.join(name);
-        if file.exists() {
-            // QEMU may not have let go of it yet, though the guest has.
-            let begun = Instant::now();
-            while let Err(error) = self.tell("blockdev-del", &json!({ "node-name": name })) {
-                if begun.elapsed() > UP_WITHIN {
-                    return Err(error);
-                }
-                std::thread::sleep(PAUSE);
+    /// Plugs in a raw disk with this data.
+    pub fn plug(&mut self, data: &Value) -> anyhow::Result<()> {
+        // QEMU may not have let go of the last one yet, though the guest has.
+        let begun = Instant::now();
+        while self.has_disk && self.tell("blockdev-del", &json!({ "node-name": "data" })).is_err() {
+            if begun.elapsed() > UP_WITHIN {
+                bail!("QEMU does not let go of a disk");
             }
-        } else {
-            File::create(&file)?.set_len(1 << 30)?;
+            std::thread::sleep(PAUSE);
         }
-        let node = json!({ "driver": "raw", "node-name": name, "file": { "driver": "file", "filename": file } });
-        self.tell("blockdev-add", &node)?;
-        self.tell("device_add", &json!({ "driver": "virtio-blk-pci", "drive": name, "id": format!("of-{name}") }))
+        self.has_disk = true;
+        self.tell("blockdev-add", &json!({ "driver": "raw", "node-name": "data", "file": data }))?;
+        self.tell("device_add", &json!({ "driver": "virtio-blk-pci", "drive": "data", "id": "plugged" }))
     }
 
     /// Has the guest let go of it.
-    pub fn unplug(&mut self, name: &str) -> anyhow::Result<()> {
-        self.tell("device_del", &json!({ "id": format!("of-{name}") }))
+    pub fn unplug(&mut self) -> anyhow::Result<()> {
+        self.tell("device_del", &json!({ "id": "plugged" }))
     }
 
-    fn tell(&mut self, command: &str, arguments: &Value) -> anyhow::Result<()> {
+    /// Gives QEMU's monitor a command.
+    pub fn tell(&mut self, command: &str, arguments: &Value) -> anyhow::Result<()> {
         let line = json!({ "execute": command, "arguments": arguments });
         writeln!(self.monitor.get_mut(), "{line}")?;
         loop {

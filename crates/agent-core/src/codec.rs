@@ -208,12 +208,13 @@ fn put_begun(begun: &Begun) -> stored::Begun {
             volume: Some((&**to).into()),
             from_pool: from.beside(to),
         }),
-        Act::Upload { volume: Data { volume, pool: of_it }, image, format } => {
+        Act::Upload { volume: Data { volume, pool: of_it }, image, format, unmade } => {
             pool = of_it.as_ref();
             To::Upload(stored::Upload {
                 volume: put_id(volume.as_uuid()),
                 image: put_id(image.as_uuid()),
                 format: proto::agent::v1::ImageFormat::from(*format).into(),
+                unmade: unmade.as_deref().map(Into::into),
             })
         }
         Act::Lend(loan) => To::Lend(loan.into()),
@@ -294,6 +295,7 @@ fn take_begun(begun: stored::Begun) -> Result<Begun> {
             format: upload.format().try_into()?,
             volume: Data { volume: take_volume(&upload.volume)?, pool },
             image: ImageId::from_uuid(take_id(&upload.image)?),
+            unmade: upload.unmade.map(TryInto::try_into).transpose()?.map(Arc::new),
         },
         From::Lend(loan) => Act::Lend(loan.into()),
         From::Plug(nic) => Act::Plug(Arc::new(nic.try_into()?)),

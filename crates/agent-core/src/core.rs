@@ -94,6 +94,8 @@ pub enum Op {
     Copy(Option<GuestId>, Data, Arc<Volume>),
     /// `Driver::export_volume`, with the guest that has it, then the upload of what it wrote as the content of the image.
     Upload(Option<GuestId>, Data, (ImageId, ImageFormat)),
+    /// The same with `Driver::export_unmade`.
+    UploadUnmade(Arc<Volume>, (ImageId, ImageFormat)),
     /// `Driver::ensure_lent`.
     Lend(VolumeId, Loan),
     /// `Driver::ensure_no_volume`, within the act on this guest.

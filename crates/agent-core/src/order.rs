@@ -126,7 +126,7 @@ pub enum Act {
     Copy {
         /// The volume that is copied.
         from: Data,
-        /// The one that is made.
+        /// The one that is made. If it is not fresh, the copy replaces its data.
         to: Arc<Volume>,
     },
     /// Upload a volume, which the guest has or which the order is about, as the content of an image.
@@ -137,6 +137,8 @@ pub enum Act {
         image: ImageId,
         /// What the image's file is to be.
         format: ImageFormat,
+        /// What the volume starts from, if it has no data yet.
+        unmade: Option<Arc<Volume>>,
     },
     /// Lend the volume that the order is about to a guest of another node, or do so no more.
     Lend(Loan),

@@ -191,8 +191,11 @@ impl Core {
         if let Act::Copy { from, to } = act {
             return Some(Op::Copy(holder(from.volume), from.clone(), Arc::clone(to)));
         }
-        let Act::Upload { volume, image, format } = act else { return None };
-        Some(Op::Upload(holder(volume.volume), volume.clone(), (*image, *format)))
+        let Act::Upload { volume, image, format, unmade } = act else { return None };
+        Some(match unmade {
+            Some(unmade) => Op::UploadUnmade(Arc::clone(unmade), (*image, *format)),
+            None => Op::Upload(holder(volume.volume), volume.clone(), (*image, *format)),
+        })
     }
 
     pub(crate) fn lending(&self, guest: GuestId) -> Option<Op> {
@@ -248,8 +251,8 @@ impl Core {
             Act::Attach(volume) => volume.fresh.then(|| volume.data()).into_iter().collect(),
             Act::Detach { volume, erase, .. } => erase.then(|| data(volume)).into_iter().collect(),
             Act::Erase { pool } => BTreeSet::from([Data { volume: named_by(guest), pool: pool.clone() }]),
-            // Only where it is undone.
-            Act::Copy { to, .. } => BTreeSet::from([to.data()]),
+            // Only where it is undone. What a copy was to replace stays.
+            Act::Copy { to, .. } => to.fresh.then(|| to.data()).into_iter().collect(),
             Act::Start
             | Act::Stop(_)
             | Act::Reboot(_)

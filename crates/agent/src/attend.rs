@@ -11,6 +11,7 @@ use std::time::Duration;
 use agent_core::{Generation, Input, Note};
 use bytes::Bytes;
 use driver::{GuestId, Posted};
+use node_spec::orders;
 use parking_lot::Mutex;
 use pki::Role;
 use proto::coordinator::v1::nodes_service_client::NodesServiceClient;
@@ -184,7 +185,7 @@ impl Node {
             disk_gib: capacity.disk_gib,
             hypervisor: capacity.hypervisor,
             hypervisor_version: capacity.hypervisor_version,
-            facts: capacity.facts,
+            facts: capacity.facts.into_iter().chain([(orders::FACT.to_owned(), orders::Level::OWN.word())]).collect(),
             guests: Vec::new(),
             release: self.config.release.clone(),
             life: Some(self.life.load(Ordering::Relaxed)),

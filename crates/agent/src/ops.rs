@@ -1,7 +1,9 @@
 //! Calls of the driver.
 
+use std::sync::Arc;
+
 use agent_core::{ImageId, Op};
-use driver::{Data, DriverError, GuestId, ImageFormat};
+use driver::{Data, DriverError, GuestId, ImageFormat, Volume};
 use telemetry::Cx;
 
 use crate::node::Node;
@@ -22,6 +24,7 @@ pub(crate) fn guest_of(op: &Op) -> Option<GuestId> {
         | Op::Erase(guest, _) => Some(*guest),
         // An order about a volume that no guest has names the volume.
         Op::Lend(volume, _) => Some(GuestId::from_uuid(*volume.as_uuid())),
+        Op::UploadUnmade(volume, _) => Some(GuestId::from_uuid(*volume.id.as_uuid())),
         Op::Copy(guest, Data { volume, .. }, _)
         | Op::Grow(guest, Data { volume, .. }, _)
         | Op::Upload(guest, Data { volume, .. }, _) => Some(guest.unwrap_or(GuestId::from_uuid(*volume.as_uuid()))),
@@ -42,7 +45,7 @@ fn name(op: &Op) -> &'static str {
         Op::Detach(..) => "driver.detach",
         Op::Grow(..) => "driver.grow",
         Op::Copy(..) => "driver.copy",
-        Op::Upload(..) => "driver.upload",
+        Op::Upload(..) | Op::UploadUnmade(..) => "driver.upload",
         Op::Lend(..) => "driver.lend",
         Op::Erase(..) => "driver.erase",
         Op::Plug(..) => "driver.plug",
@@ -85,6 +88,7 @@ async fn act(node: &Node, cx: Option<&Cx>, op: Op) -> Result<(), DriverError> {
         Op::Upload(guest, volume, (image, format)) => {
             upload(node, cx, image, Exported::Volume(guest, volume, format)).await
         }
+        Op::UploadUnmade(volume, (image, format)) => upload(node, cx, image, Exported::Unmade(volume, format)).await,
         Op::Attach(spec, volume) => driver.ensure_attached(&spec, &volume, &node.blobs.within(cx)).await,
         Op::Detach(guest, volume, grace) => driver.ensure_detached(guest, volume, grace).await,
         Op::Grow(guest, volume, gib) => driver.ensure_size(guest, &volume, gib).await,
@@ -99,6 +103,7 @@ async fn act(node: &Node, cx: Option<&Cx>, op: Op) -> Result<(), DriverError> {
 enum Exported {
     Disk(GuestId),
     Volume(Option<GuestId>, Data, ImageFormat),
+    Unmade(Arc<Volume>, ImageFormat),
 }
 
 /// Exports a disk and uploads it. What a crash leaves in the scratch directory is removed by the next start, which does
@@ -113,6 +118,9 @@ async fn upload(node: &Node, cx: Option<&Cx>, image: ImageId, what: Exported) ->
         Exported::Disk(guest) => node.config.driver.export_disk(guest, &path).await,
         Exported::Volume(guest, volume, format) => {
             node.config.driver.export_volume(guest, &volume, format, &path).await
+        }
+        Exported::Unmade(volume, format) => {
+            node.config.driver.export_unmade(&volume, &node.blobs.within(cx), format, &path).await
         }
     };
     let result = match exported {

@@ -119,9 +119,14 @@ impl AgentService for Agent {
         Ok(Response::new(FindPortResponse { has_device, node }))
     }
 
-    async fn take_stock(&self, _request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
-        let stock = self.0.config.driver.take_stock().await.map_err(undone)?;
-        Ok(Response::new(wire::stock(stock)))
+    async fn take_stock(&self, request: Request<TakeStockRequest>) -> Result<Response<TakeStockResponse>, Status> {
+        let driver = &self.0.config.driver;
+        let mut stock = wire::stock(driver.take_stock().await.map_err(undone)?);
+        for pool in request.into_inner().pools {
+            let found = driver.volumes_in(&pool).await;
+            stock.pools.push(wire::stocked_pool(pool, found));
+        }
+        Ok(Response::new(stock))
     }
 }
 

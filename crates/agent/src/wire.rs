@@ -6,7 +6,8 @@ use std::time::Duration;
 use agent_core::{Act, Descriptions, Epoch, ImageId, Life, Note, Order, Reached, Step, WorkId};
 use bytes::Bytes;
 use driver::{
-    Data, Found, GroupId, GuestId, NetworkId, NetworkSpec, Observed, PortId, PortState, Seat, Stock, VolumeId,
+    Data, DriverError, Found, GroupId, GuestId, NetworkId, NetworkSpec, Observed, PortId, PortState, Seat, Stock,
+    VolumeId,
 };
 use ids::uuid::Uuid;
 use node_spec::volume::pool;
@@ -94,6 +95,7 @@ fn act(act: sent::perform_request::Act) -> Result<(Act, Plugs)> {
             format: upload.format().try_into()?,
             volume: data(&upload.volume, upload.pool)?,
             image: ImageId::from_uuid(id(&upload.image)?),
+            unmade: upload.unmade.map(TryInto::try_into).transpose()?.map(Arc::new),
         },
         From::Lend(loan) => Act::Lend(loan.into()),
         From::Plug(plug) => {
@@ -162,7 +164,14 @@ pub(crate) fn stock(stock: Stock) -> sent::TakeStockResponse {
         taps: stock.taps.unwrap_or_default().iter().map(|port| bytes(port.as_uuid())).collect(),
         networks: stock.networks.iter().map(|network| bytes(network.as_uuid())).collect(),
         volumes: stock.volumes.iter().map(|volume| bytes(volume.as_uuid())).collect(),
+        pools: Vec::new(),
     }
+}
+
+pub(crate) fn stocked_pool(name: String, found: std::result::Result<Vec<VolumeId>, DriverError>) -> sent::StockedPool {
+    let error = found.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    let volumes = found.iter().flatten().map(|volume| Bytes::copy_from_slice(volume.as_uuid().as_bytes()));
+    sent::StockedPool { name, volumes: volumes.collect(), error }
 }
 
 fn state(life: Life) -> sent::GuestState {

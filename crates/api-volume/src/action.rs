@@ -1,5 +1,7 @@
 //! `POST /volumes/{id}/action`: one verb a body. What the cell cannot do yet answers 501.
 
+use std::collections::BTreeMap;
+
 use api::body::{Ignored, Kind, Text, Truth};
 use api::schema::Schema;
 use api::{Fault, Json, Keyed, Path, RequestCx};
@@ -12,7 +14,7 @@ use volumes::{Change, Shelf, Volume, VolumeError};
 
 use crate::common::{Cloud, Id, Who, admin};
 use crate::image::Upload;
-use crate::kinds::Size;
+use crate::kinds::{Metadata, Size};
 use crate::seen::{Seen, Status};
 use crate::side::{Disks, Side};
 use crate::{BlockStorage, fault, image};
@@ -31,18 +33,18 @@ api::body! {
         "os-retype" => retype: Option<Retype>,
         /// Not possible yet.
         "os-migrate_volume" => _migrate: Ignored,
-        /// Not possible yet.
-        "os-set_image_metadata" => _set_image_metadata: Ignored,
-        /// Not possible yet.
-        "os-unset_image_metadata" => _unset_image_metadata: Ignored,
-        /// Not possible yet.
-        "os-show_image_metadata" => _show_image_metadata: Ignored,
-        /// Not possible yet.
-        "os-update_readonly_flag" => _read_only: Ignored,
+        /// What is said of the system on it: a server that boots from it gets its hardware by that.
+        "os-set_image_metadata" => describe: Option<Describe>,
+        "os-unset_image_metadata" => withdraw: Option<Withdraw>,
+        "os-show_image_metadata" => show_description: Option<Ignored>,
+        /// While no server has it.
+        "os-update_readonly_flag" => read_only: Option<ReadOnly>,
+        /// For administrators. The server's system is not asked.
+        "os-force_detach" => force_detach: Option<Ignored>,
         /// Not possible yet.
         "os-unmanage" => _unmanage: Ignored,
-        /// Not possible yet.
-        "revert" => _revert: Ignored = since(3, 40),
+        /// To any of its snapshots, while no server has it.
+        "revert" => revert: Option<Revert> = since(3, 40),
         /// The compute API does that.
         "os-attach" => _attach: Ignored,
         /// The compute API does that.
@@ -69,6 +71,34 @@ api::body! {
     /// Whether servers may boot from a volume.
     struct Bootable {
         "bootable" => bootable: Truth,
+    }
+}
+
+api::body! {
+    /// Whether servers can only read a volume.
+    struct ReadOnly {
+        "readonly" => is_read_only: Truth,
+    }
+}
+
+api::body! {
+    /// Properties, as images have them.
+    struct Describe {
+        "metadata" => items: Metadata,
+    }
+}
+
+api::body! {
+    /// One of them.
+    struct Withdraw {
+        "key" => name: Text<1, 255>,
+    }
+}
+
+api::body! {
+    /// What a volume is to be again.
+    struct Revert {
+        "snapshot_id" => snapshot: Text<1, 255>,
     }
 }
 
@@ -105,7 +135,7 @@ fn verb_of(body: &Value) -> Result<&str, Fault> {
 
 /// The status of an action that was done.
 fn done(verb: &str) -> StatusCode {
-    if verb == "os-set_bootable" { StatusCode::OK } else { StatusCode::ACCEPTED }
+    if verb == "os-set_bootable" || verb.ends_with("_image_metadata") { StatusCode::OK } else { StatusCode::ACCEPTED }
 }
 
 /// `POST /volumes/{id}/action`
@@ -119,10 +149,9 @@ pub(crate) async fn act(
 ) -> Result<Response, Fault> {
     let verb = verb_of(&body)?.to_owned();
     // Who may not see the volume learns nothing else about the request.
-    let found = cloud.volumes.read(|reader| volumes::visible(reader, &who, &id).map(|found| found.is_some())).await??;
-    if !found {
-        return Err(fault::missing(Shelf::Volumes, &id));
-    }
+    let seen = cloud.volumes.read(|reader| Seen::find(reader, &who, (Shelf::Volumes, &id))).await??;
+    let seen = seen.ok_or_else(|| fault::missing(Shelf::Volumes, &id))?;
+    let described = |volume: &Volume| Ok(Json(json!({ "metadata": volume.system() })).into_response());
     let (call, mut span) = cloud.open(&cx, "POST /volumes/{id}/action", &id);
     match api::body::read::<Action>(body, &cx)? {
         Action { extend: Some(Extend { gib }), .. } => {
@@ -131,6 +160,36 @@ pub(crate) async fn act(
         }
         Action { set_bootable: Some(Bootable { bootable }), .. } => {
             change::<Disks>(&cloud, &who, &id, &Change { bootable: Some(bootable), ..Change::default() }).await?;
+        }
+        Action { read_only: Some(ReadOnly { is_read_only }), .. } => {
+            if seen.attachment.is_some() {
+                let word = seen.status.word();
+                return Err(Fault::bad_request(format!(
+                    "Invalid volume: Volume {id} must be available, and is {word}."
+                )));
+            }
+            change::<Disks>(&cloud, &who, &id, &Change { is_read_only: Some(is_read_only), ..Change::default() })
+                .await?;
+        }
+        Action { describe: Some(Describe { items }), .. } => {
+            return described(&describe(&cloud, &who, &id, |all| all.extend(items.clone())).await?);
+        }
+        Action { withdraw: Some(Withdraw { name }), .. } => {
+            if !seen.volume.system().contains_key(&name) {
+                return Err(Fault::not_found(format!("Volume {id} has no image metadata with key {name:.64}.")));
+            }
+            describe(&cloud, &who, &id, |all| drop(all.remove(&name))).await?;
+        }
+        Action { show_description: Some(()), .. } => return described(&seen.volume),
+        Action { force_detach: Some(()), .. } => {
+            admin(&who)?;
+            if let Some(attachment) = &seen.attachment {
+                let server = attachment.server.to_string();
+                span.note(cloud.servers.cut_off(&call, &who, &server, &id).await).map_err(fault::accept)?;
+            }
+        }
+        Action { revert: Some(Revert { snapshot }), .. } => {
+            span.note(cloud.servers.revert(&call, &who, &id, &snapshot).await).map_err(fault::accept)?;
         }
         Action { reset: Some(Reset { status, .. }), .. } => {
             admin(&who)?;
@@ -169,6 +228,21 @@ async fn change<S: Side>(cloud: &BlockStorage, who: &Who, id: &str, change: &Cha
     let wish = |_: &Volume| Ok::<_, VolumeError>(change.clone());
     cloud.volumes.update(who, (S::SHELF, id), wish).await.map_err(fault::volume)?;
     Ok(())
+}
+
+/// Changes what is said of the system on a volume.
+async fn describe(
+    cloud: &BlockStorage,
+    who: &Who,
+    id: &str,
+    change: impl Fn(&mut BTreeMap<String, String>),
+) -> Result<Volume, Fault> {
+    let wish = |volume: &Volume| {
+        let mut properties = volume.system();
+        change(&mut properties);
+        Ok(Change { properties: Some(properties), ..Change::default() })
+    };
+    cloud.volumes.update(who, (Shelf::Volumes, id), wish).await.map_err(fault::volume)
 }
 
 /// Takes an error back. The status is not kept, so it cannot be set to anything that is not so.

@@ -68,9 +68,8 @@ pub(crate) async fn upload(
     }
     changes.extend(asked.protected.map(Change::Protected));
     // Its system starts on the same hardware only.
-    let properties = seen.volume.image.iter().flat_map(|image| &image.shown);
-    let properties = properties.filter(|(name, _)| !OWN.contains(&name.as_str()));
-    changes.extend(properties.map(|(name, value)| Change::SetProperty(name.clone(), value.clone())));
+    let properties = seen.volume.system().into_iter().filter(|(name, _)| !OWN.contains(&name.as_str()));
+    changes.extend(properties.map(|(name, value)| Change::SetProperty(name, value)));
     let owner = images::Project::new(who.project()?.as_str());
     let viewer = Viewer { project: Some(owner.clone()), admin: who.is_admin(), writes: true };
     let images = cloud.images.riding(None);

@@ -111,7 +111,7 @@ impl Filter {
             Filter::Is(attribute, wanted) => text(attribute) == *wanted,
             Filter::Has(attribute, part) => text(attribute).contains(part),
             Filter::Metadata(items) => has(&seen.volume.metadata, items),
-            Filter::OfImage(items) => seen.volume.image.as_ref().is_some_and(|image| has(&image.shown, items)),
+            Filter::OfImage(items) => has(&seen.volume.system(), items),
             Filter::Moment { of, compared, to, holds } => {
                 let moment = of(&seen.volume);
                 let is_so = match compared {

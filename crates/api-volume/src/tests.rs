@@ -277,6 +277,16 @@ async fn volume_is_made_shown_changed_and_deleted() {
     act(json!({ "os-migrate_volume": {} })).await.is(501);
     act(json!({ "os-force_delete": {} })).await.is(403);
     act(json!({ "dance": null })).await.is(400);
+    act(json!({ "os-force_detach": {} })).await.is(403);
+    act(json!({ "os-update_readonly_flag": { "readonly": "True" } })).await.is(202);
+    let set = act(json!({ "os-set_image_metadata": { "metadata": { "hw_firmware_type": "uefi", "a": "b" } } }));
+    assert_eq!(set.await.is(200)["metadata"]["a"], "b");
+    act(json!({ "os-unset_image_metadata": { "key": "a" } })).await.is(200);
+    act(json!({ "os-unset_image_metadata": { "key": "a" } })).await.is(404);
+    let system = act(json!({ "os-show_image_metadata": null })).await.is(200)["metadata"].clone();
+    assert_eq!(system, json!({ "hw_firmware_type": "uefi" }));
+    let shown = cloud.get(BLUE, &path).await.is(200)["volume"].clone();
+    assert_eq!((&shown["metadata"]["readonly"], &shown["volume_image_metadata"]), (&json!("True"), &system));
     let shown = cloud.get(BLUE, &path).await.is(200)["volume"].clone();
     assert_eq!((&shown["size"], &shown["bootable"]), (&json!(3), &json!("true")));
     let usage = cloud.get(BLUE, "os-quota-sets/blue?usage=true").await.is(200)["quota_set"].clone();

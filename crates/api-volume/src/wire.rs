@@ -156,8 +156,12 @@ fn volume(cx: &RequestCx, caller: &Caller, seen: &Seen) -> Value {
         "links": links(cx, "volumes", &volume.id.to_string()),
         "os-vol-tenant-attr:tenant_id": volume.project.as_str(),
     });
-    if let Some(image) = volume.image.as_ref().filter(|image| !image.shown.is_empty()) {
-        out["volume_image_metadata"] = json!(image.shown);
+    let system = volume.system();
+    if !system.is_empty() {
+        out["volume_image_metadata"] = json!(system);
+    }
+    if let Some(is_read_only) = volume.is_read_only {
+        out["metadata"]["readonly"] = json!(if is_read_only { "True" } else { "False" });
     }
     if version.at_least(3, 13) {
         out["group_id"] = Value::Null;

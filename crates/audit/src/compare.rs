@@ -50,23 +50,7 @@ pub fn compare(reader: &Reader<'_>, node: &str, stock: &Stock) -> Result<Compari
             compare.finding(Kind::Leftover, format!("network {network}"), "it is made here and does not exist", vec![]);
         }
     }
-    let volumes: BTreeSet<VolumeId> = stock.volumes.iter().copied().collect();
-    for volume in &volumes {
-        let found = reader.get::<Volume>(volume)?.map(|(volume, _)| volume);
-        if found.as_ref().and_then(Volume::host) != Some(node) {
-            let text = match found {
-                Some(_) => "its data is here, and the volume is placed elsewhere",
-                None => "its data is here, and there is no such volume",
-            };
-            compare.volume(*volume, Kind::Leftover, text);
-        }
-    }
-    for found in reader.all::<Volume>() {
-        let (volume, _) = found?;
-        if volume.host() == Some(node) && !volumes.contains(&volume.id) {
-            compare.volume(volume.id, Kind::Missing, "its data is placed here, and is not there");
-        }
-    }
+    compare.volumes(&stock.volumes, |volume| volume.host() == Some(node))?;
     // Every server and every port, since an auditor may have no index.
     for found in reader.all::<Server>() {
         let (server, _) = found?;
@@ -91,7 +75,38 @@ pub fn compare(reader: &Reader<'_>, node: &str, stock: &Stock) -> Result<Compari
     Ok(compare.out)
 }
 
+/// Sets the volumes that are `there` in a pool beside the records.
+///
+/// # Errors
+/// If a record cannot be read, which [`crate::balance`] names.
+pub fn compare_pool(reader: &Reader<'_>, pool: &str, there: &[VolumeId]) -> Result<Comparison, DecodeError> {
+    let name = format!("pool {pool}");
+    let mut compare = Compare { reader, node: &name, out: Comparison::default() };
+    compare.volumes(there, |volume| volume.node.is_some() && volume.pool.as_deref() == Some(pool))?;
+    Ok(compare.out)
+}
+
 impl Compare<'_> {
+    /// Whether exactly those volumes are `there` that belong here.
+    fn volumes(&mut self, there: &[VolumeId], belongs: impl Fn(&Volume) -> bool) -> Result<(), DecodeError> {
+        let there: BTreeSet<VolumeId> = there.iter().copied().collect();
+        for volume in &there {
+            let text = match self.reader.get::<Volume>(volume)? {
+                Some((volume, _)) if belongs(&volume) => continue,
+                Some(_) => "its data is here, and the volume is placed elsewhere",
+                None => "its data is here, and there is no such volume",
+            };
+            self.volume(*volume, Kind::Leftover, text);
+        }
+        for found in self.reader.all::<Volume>() {
+            let (volume, _) = found?;
+            if belongs(&volume) && !there.contains(&volume.id) {
+                self.volume(volume.id, Kind::Missing, "its data is placed here, and is not there");
+            }
+        }
+        Ok(())
+    }
+
     /// Whether a guest of which something is here is placed here.
     fn is_placed(&mut self, guest: GuestId) -> Result<(), DecodeError> {
         let server = self.reader.get::<Server>(&guest)?.map(|(server, _)| server);

@@ -7,7 +7,7 @@
 //!
 //! - [`account`]: accounts, entries, findings. [`books`]: all records that say who holds what, read once.
 //! - [`capacity`], [`charged`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
-//! - [`mod@compare`]: what a node says is on it, beside what is placed there.
+//! - [`mod@compare`]: what a node says is on it, or in a pool, beside what is placed there.
 //!
 //! Deliberately absent: the store's commits, RPC, time; any index, so that whoever has the entries can hold an audit.
 
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use store::{Entry, Key, KeyRange, Reader};
 
 pub use account::{Account, Finding, Holder, Kind, Posting};
-pub use compare::{Comparison, compare};
+pub use compare::{Comparison, compare, compare_pool};
 
 use account::Ledger;
 use books::Books;

@@ -70,6 +70,20 @@ impl FakeDriver {
         self.machine.set(&self.node, guest, to)
     }
 
+    /// Writes a volume as an image.
+    fn export(&self, format: ImageFormat, into: &Path) -> Result<(), DriverError> {
+        let content = match format {
+            ImageFormat::Qcow2 => qcow2::empty(qcow2::EMPTY_DISK_BYTES),
+            ImageFormat::Raw | ImageFormat::Iso => vec![0; RAW_DISK_BYTES],
+            ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
+                return Err(DriverError::Refused("pretended volumes become raw and qcow2 images only".into()));
+            }
+        };
+        let failed =
+            |error| DriverError::Failed(format!("the volume cannot be written to {}: {error}", into.display()));
+        self.machine.write(into, content).map_err(failed)
+    }
+
     /// Fetches what a volume without data starts from.
     async fn content(&self, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
         match &volume.image {
@@ -135,6 +149,10 @@ impl Driver for FakeDriver {
 
     async fn take_stock(&self) -> Result<Stock, DriverError> {
         Ok(self.machine.stock(&self.node))
+    }
+
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+        Ok(self.machine.pool(pool).into_keys().collect())
     }
 
     fn watch(&self, watcher: Arc<dyn Watcher>) {
@@ -260,17 +278,19 @@ impl Driver for FakeDriver {
     ) -> Result<(), DriverError> {
         let told = self.machine.suffer(Operation::Export).await?;
         self.machine.has_data(&self.node, volume)?;
-        let content = match format {
-            ImageFormat::Qcow2 => qcow2::empty(qcow2::EMPTY_DISK_BYTES),
-            ImageFormat::Raw | ImageFormat::Iso => vec![0; RAW_DISK_BYTES],
-            ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
-                return Err(DriverError::Refused("pretended volumes become raw and qcow2 images only".into()));
-            }
-        };
-        let failed =
-            |error| DriverError::Failed(format!("the volume cannot be written to {}: {error}", into.display()));
-        self.machine.write(into, content).map_err(failed)?;
-        told
+        self.export(format, into).and(told)
+    }
+
+    async fn export_unmade(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        let told = self.machine.suffer(Operation::Export).await?;
+        self.content(volume, images).await?;
+        self.export(format, into).and(told)
     }
 
     fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {

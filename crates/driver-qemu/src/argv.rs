@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::accel::Accel;
 use crate::ceph::Ceph;
-use crate::drive::{self, Drive, Source};
+use crate::drive::{self, Between, Drive, Source};
 use crate::hardware::{BRIDGE, Kept, model};
 use crate::{smbios, tls};
 
@@ -353,7 +353,9 @@ fn volume((volume, stored, secret, set): (&Volume, &Stored, Option<i32>, u64), k
     if let Some(secret) = secret {
         line.pair("-object", format!("secret,id={},file=/proc/self/fd/{secret}", drive.secret()));
     }
-    for layer in drive.layers(&source, secret.is_some(), is_limited) {
+    for layer in
+        drive.layers(&source, Between { is_sealed: secret.is_some(), is_limited, is_read_only: volume.is_read_only })
+    {
         line.json("-blockdev", layer);
     }
     line.pair(
@@ -537,6 +539,7 @@ mod tests {
             copy_of: None,
             lender: None,
             encryption: None,
+            is_read_only: false,
         }];
         let line = text(&Plan { volumes: vec![Stored::File(12)], ..plan(&spec) });
         let wanted = r#"

@@ -4,8 +4,8 @@
 //! the same way as one that happens now. There are two reasons:
 //!
 //! - The guest powered itself off. QEMU waits, so that its last output can be read, and is then ended here.
-//! - The node's disk is full. QEMU pauses the guest before its write is lost. The cell is informed, unused images are removed,
-//!   and the guest continues when there is space.
+//! - The node's disk is full, or that of a node which lends it a volume. QEMU pauses the guest before its write is lost. The cell is
+//!   informed, unused images are removed, and the guest continues when there is space.
 //!
 //! A volume or network card that the guest's system has let go of, and that it is to keep, is plugged in again.
 //!
@@ -16,14 +16,17 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use driver::{DriverError, GuestId};
+use driver::{DriverError, GuestId, VolumeId};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
+use world::Mono;
 
 use crate::argv::CARD;
 use crate::drive::Drive;
-use crate::guests::Guests;
+use crate::elsewhere::Place;
+use crate::guests::{Guests, Stall};
+use crate::hardware::Kept;
 use crate::qmp::Event;
 use crate::running::{COMMAND, Running};
 
@@ -35,6 +38,8 @@ const ROOM_BYTES: u64 = 64 << 20;
 /// How soon after something was plugged in again the next can be: a guest may throw them out as often as it likes.
 const PLUG_REST: Duration = Duration::from_secs(5);
 const NO_ROOM: &str = "the disk of its host is full: the server is paused and continues when there is space";
+/// How long a guest must go on until it counts as having room again. Only by trying is it known whether another host has any.
+const GOES_ON: Duration = Duration::from_secs(2);
 /// How QEMU calls the state of a guest that has no room.
 pub(crate) const NO_ROOM_STATUS: &str = "io-error";
 /// The mark of one that was to be held besides.
@@ -47,7 +52,7 @@ pub(crate) async fn care(
     running: Weak<Running>,
     mut events: broadcast::Receiver<Event>,
 ) {
-    let (mut rest, mut changed, mut stalled) = (REST_MIN, true, false);
+    let (mut rest, mut changed, mut stalled) = (REST_MIN, true, None);
     // It may have let go of one while no agent was there.
     let (mut unplugged, mut plugged_at) = (true, None);
     // It may have been started held by an agent that has ended since.
@@ -59,7 +64,7 @@ pub(crate) async fn care(
             if is_held {
                 is_held = guests.begin(guest, &running).await;
             }
-            if changed || stalled {
+            if changed || stalled.is_some() {
                 stalled = guests.find_out(guest, &running, stalled).await;
             }
             let now = running.world.now();
@@ -113,23 +118,48 @@ impl Guests {
         }
     }
 
-    /// Asks QEMU how the guest stands, and does what follows from it. Returns whether it has no room to go on.
-    async fn find_out(&self, guest: GuestId, running: &Arc<Running>, stalled: bool) -> bool {
+    /// Asks QEMU how the guest stands, and does what follows from it. `stalled`, and what it returns: when a guest without room was last
+    /// let go on.
+    async fn find_out(&self, guest: GuestId, running: &Arc<Running>, stalled: Option<Mono>) -> Option<Mono> {
         let Ok(status) = running.monitor.execute("query-status", Value::Null, COMMAND).await else { return stalled };
         let held = status["status"] == NO_ROOM_STATUS && running.is_held().await != Ok(true);
-        if held != stalled {
-            tracing::warn!(%guest, held, "a guest was paused because the node's disk is full, or continues");
-            self.report_stall(guest, running.run, held.then(|| NO_ROOM.to_owned()));
-        }
+        let now = running.world.now();
         if status["status"] == "shutdown" {
             let _what_is_there_is_kept = running.console.pull(&running.monitor).await;
             running.powered_off.store(true, Ordering::Relaxed);
             let _it_may_have_ended = running.monitor.execute("quit", Value::Null, COMMAND).await;
         }
+        if stalled.is_some_and(|since| now.since(since) < GOES_ON) {
+            return stalled;
+        }
+        if held != stalled.is_some() {
+            tracing::warn!(%guest, held, "a guest was paused because a disk is full, or continues");
+            let why = if held { Some(self.why_no_room(guest, running).await) } else { None };
+            self.report_stall(guest, running.run, Stall::Disk, why);
+        }
         if held && self.make_room(ROOM_BYTES).unwrap_or(false) {
             let _asked_again_soon = running.monitor.execute("cont", Value::Null, COMMAND).await;
         }
-        held
+        held.then_some(now)
+    }
+
+    /// Which disk is full, for the guest's owner.
+    async fn why_no_room(&self, guest: GuestId, running: &Running) -> String {
+        let disks = running.tell("query-block", Value::Null).await.unwrap_or_default();
+        let is_full = |volume: &VolumeId| {
+            let mut all = disks.as_array().into_iter().flatten();
+            all.any(|disk| disk["io-status"] == "nospace" && disk["inserted"]["node-name"] == Drive(*volume).top())
+        };
+        let volumes = Kept::read(&self.layout.guest(guest)).ok().flatten().map_or(Vec::new(), |kept| kept.volumes());
+        let is_lent = |volume: &VolumeId| {
+            self.layout.elsewhere(*volume).is_ok_and(|by| by.is_some_and(|by| matches!(by.place, Place::Lender { .. })))
+        };
+        match volumes.into_iter().filter(is_full).find(is_lent) {
+            Some(volume) => format!(
+                "the disk of the host of its volume {volume} is full: the server is paused and continues when there is space"
+            ),
+            None => NO_ROOM.to_owned(),
+        }
     }
 }
 

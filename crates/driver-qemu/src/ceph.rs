@@ -7,6 +7,7 @@
 //! attachment. Whoever comes with a higher one notes it first, then has the cluster refuse everybody else who has the image open, and opens
 //! it last. Whoever opens it for a guest that had it before looks at the number after that. So one of two who come at once sees the other.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -18,6 +19,8 @@ use crate::disk::{Tools, missing};
 use crate::volume_data::bytes_of;
 
 const USER: &str = "mainstay";
+/// Before the id of a volume, in the name of its image.
+const VOLUME: &str = "volume-";
 const CONF: &str = "/etc/ceph/ceph.conf";
 /// The variable by which all clients of Ceph are told of another file.
 const CONF_VARIABLE: &str = "CEPH_CONF";
@@ -73,13 +76,20 @@ struct Info {
     size: u64,
 }
 
+#[derive(Deserialize)]
+struct Pool {
+    pool_name: String,
+    /// With commas between them.
+    flags_names: String,
+}
+
 /// The image of a volume.
 pub(crate) fn image(pool: &str, volume: VolumeId) -> String {
     format!("{pool}/{}", name(volume))
 }
 
 fn name(volume: VolumeId) -> String {
-    format!("volume-{volume}")
+    format!("{VOLUME}{volume}")
 }
 
 /// Where it is while it is being made.
@@ -108,6 +118,21 @@ impl Ceph {
             Err(refusal) if refusal.is_missing() => Ok(None),
             Err(refusal) => Err(refusal.because("cannot look at the volume")),
         }
+    }
+
+    /// The volumes in a pool.
+    pub(crate) async fn volumes(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+        let listed = self.rbd(&["ls", "--format", "json", pool]).await?;
+        let names: Vec<String> = read(&listed.map_err(|refusal| refusal.because("cannot look into the pool"))?)?;
+        Ok(names.iter().filter_map(|name| name.strip_prefix(VOLUME)?.parse().ok()).collect())
+    }
+
+    /// The pools that take no writes, for their quota or for the disks under them.
+    pub(crate) async fn full_pools(&self) -> Result<BTreeSet<String>, DriverError> {
+        let asked = self.whole(&["--connect-timeout", "30"], &["osd", "pool", "ls", "detail", "--format", "json"]);
+        let listed = run("ceph", &asked).await?.map_err(|refusal| refusal.because("cannot look at the pools"))?;
+        let is_full = |pool: &Pool| pool.flags_names.split(',').any(|flag| flag == "full");
+        Ok(read::<Vec<Pool>>(&listed)?.into_iter().filter(is_full).map(|pool| pool.pool_name).collect())
     }
 
     /// Makes an empty image, unless it is there.

@@ -48,6 +48,14 @@ pub(crate) fn key_at(descriptor: i32) -> String {
     format!("secret,id={KEY},format=base64,file=/proc/self/fd/{descriptor}")
 }
 
+/// What lies between the data of a volume and the guest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Between {
+    pub(crate) is_sealed: bool,
+    pub(crate) is_limited: bool,
+    pub(crate) is_read_only: bool,
+}
+
 /// A volume in QEMU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Drive(pub(crate) VolumeId);
@@ -121,7 +129,7 @@ impl Drive {
     }
 
     /// The nodes over its data, in the order in which they are added.
-    pub(crate) fn layers(self, source: &Source, is_sealed: bool, is_limited: bool) -> Vec<Value> {
+    pub(crate) fn layers(self, source: &Source, between: Between) -> Vec<Value> {
         let [slow, clear, data, file] = self.data();
         let mut layers = match source {
             Source::Set(set) => vec![
@@ -143,20 +151,24 @@ impl Drive {
             ],
         };
         let mut last = data;
-        if is_sealed {
+        if between.is_sealed {
             layers.push(json!({
                 "driver": "luks", "node-name": clear, "key-secret": self.secret(), "file": last, "discard": "unmap",
             }));
             last = clear;
         }
-        if is_limited {
+        if between.is_limited {
             let group = self.group();
             layers.push(json!({
                 "driver": "throttle", "node-name": slow, "throttle-group": group, "file": last, "discard": "unmap",
             }));
             last = slow;
         }
-        layers.push(self.top_over(&last));
+        let mut top = self.top_over(&last);
+        if between.is_read_only {
+            top["read-only"] = true.into();
+        }
+        layers.push(top);
         layers
     }
 
@@ -213,7 +225,8 @@ mod tests {
         assert!(Drive::is_device(&drive.device()) && !Drive::is_device("volumes") && !Drive::is_device("volume-1"));
         let limits = [("read_iops_sec".to_owned(), 5), ("total_bytes_sec_max".to_owned(), 6)].into();
         assert_eq!(drive.limits(&limits).unwrap()["limits"], json!({"iops-read": 5, "bps-total-max": 6}));
-        assert_eq!((drive.limits(&BTreeMap::new()), drive.layers(&Source::Set(1), true, true).len()), (None, 5));
+        let layers = drive.layers(&Source::Set(1), Between { is_sealed: true, is_limited: true, is_read_only: true });
+        assert_eq!((drive.limits(&BTreeMap::new()), layers.len(), &layers[4]["read-only"]), (None, 5, &json!(true)));
         assert_eq!(
             drive.disk_arguments("bus=pci.0,addr=0x9"),
             json!({

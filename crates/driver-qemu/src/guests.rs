@@ -18,6 +18,7 @@ use crate::ceph::Ceph;
 use crate::cgroup::Cgroups;
 use crate::disk::Tools;
 use crate::features;
+use crate::full_pools::{self, FullPools};
 use crate::hardware::{self, Kept, OWN, PROCESSOR};
 use crate::images::Images;
 use crate::layout::{GuestDir, Layout, failed};
@@ -45,6 +46,7 @@ pub(crate) struct Guests {
     pub(crate) net: Box<dyn Net>,
     /// What reaches pools, if this node can.
     pub(crate) ceph: Option<Ceph>,
+    pub(crate) full_pools: FullPools,
     pub(crate) root: bool,
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
     reports: parking_lot::Mutex<Reports>,
@@ -67,7 +69,16 @@ struct Reports {
     watcher: Option<Arc<dyn Watcher>>,
     waiting: Vec<(GuestId, Run, StopCause)>,
     /// Guests that stand still, and why.
-    stalled: BTreeMap<GuestId, (Run, String)>,
+    stalled: BTreeMap<GuestId, (Run, BTreeMap<Stall, String>)>,
+}
+
+/// Where a guest lacks room to write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stall {
+    /// On the disk of a host.
+    Disk,
+    /// In a pool.
+    Pool,
 }
 
 impl Guests {
@@ -93,6 +104,7 @@ impl Guests {
             processor: config.processor.unwrap_or_else(|| PROCESSOR.to_owned()),
             net,
             ceph: None,
+            full_pools: FullPools::default(),
             root,
             running: parking_lot::Mutex::default(),
             reports: parking_lot::Mutex::default(),
@@ -152,16 +164,20 @@ impl Guests {
             watcher.ended(guest, run, cause);
         }
         for (guest, (run, why)) in &reports.stalled {
-            watcher.stalled(*guest, *run, Some(why.clone()));
+            watcher.stalled(*guest, *run, why.values().next().cloned());
         }
         reports.watcher = Some(watcher);
     }
 
-    pub(crate) fn report_stall(&self, guest: GuestId, run: Run, why: Option<String>) {
+    pub(crate) fn report_stall(&self, guest: GuestId, run: Run, stall: Stall, why: Option<String>) {
         let mut reports = self.reports.lock();
-        match &why {
-            Some(why) => drop(reports.stalled.insert(guest, (run, why.clone()))),
-            None => drop(reports.stalled.remove(&guest)),
+        let before = reports.stalled.remove(&guest).filter(|(of, _)| *of == run);
+        let mut all = before.map(|(_, all)| all).unwrap_or_default();
+        all.remove(&stall);
+        all.extend(why.map(|why| (stall, why)));
+        let why = all.values().next().cloned();
+        if why.is_some() {
+            reports.stalled.insert(guest, (run, all));
         }
         if let Some(watcher) = &reports.watcher {
             watcher.stalled(guest, run, why);
@@ -282,6 +298,9 @@ impl Guests {
         let running = Running::attach(&self.world, dir, process, run, phase, out_of_memory, ended)?;
         let (weak, events) = (Arc::downgrade(&running), running.monitor.events());
         self.world.spawn("guest care", care(Arc::downgrade(self), guest, weak, events));
+        if self.ceph.is_some() {
+            self.world.spawn("guest's pools", full_pools::watch(Arc::downgrade(self), guest, Arc::downgrade(&running)));
+        }
         held.insert(guest, Arc::clone(&running));
         Ok(running)
     }

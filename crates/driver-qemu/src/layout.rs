@@ -15,6 +15,7 @@
 //! volumes/<id>/disk.qcow2    the data of a volume, which stands alone; disk.new is being made
 //! volumes/<id>/limits.json   its limits by Cinder's names, as they were when a guest got it last
 //! volumes/<id>/encrypted     is there if the volume is encrypted, and empty
+//! volumes/<id>/read-only     is there if the guest that got it last can only read it, and empty
 //! volumes/<id>/pool.json     of a volume whose data is elsewhere: where, and by which attachment a guest has it
 //! volumes/<id>/loan.json     of a volume that is lent to another node: by what. Beside it the files of the process that serves it
 //! volumes/<id>/tls/          the key of the loan, on both nodes, for QEMU
@@ -41,6 +42,7 @@ const LIMITS: &str = "limits.json";
 const ELSEWHERE: &str = "pool.json";
 const LOAN: &str = "loan.json";
 const SEALED: &str = "encrypted";
+const READ_ONLY: &str = "read-only";
 
 /// The driver's directory.
 #[derive(Clone, Debug)]
@@ -149,12 +151,21 @@ impl Layout {
     pub(crate) fn is_sealed(&self, id: VolumeId) -> bool {
         self.volume(id).join(SEALED).exists()
     }
-    /// Keeps the limits of a volume that is there, and that it is encrypted.
+    /// Whether its guest can only read a volume.
+    pub(crate) fn is_read_only(&self, id: VolumeId) -> bool {
+        self.volume(id).join(READ_ONLY).exists()
+    }
+    /// Keeps the limits of a volume that is there, and whether it is encrypted and read-only.
     pub(crate) fn keep_volume_limits(&self, volume: &Volume) -> Result<(), DriverError> {
         let dir = self.volume(volume.id);
-        let cannot = |error| failed("cannot note that a volume is encrypted", &error);
-        if volume.encryption.is_some() && !self.is_sealed(volume.id) {
-            write_whole(&dir.join(SEALED), &[]).map_err(cannot)?;
+        for (name, is_so) in [(SEALED, volume.encryption.is_some()), (READ_ONLY, volume.is_read_only)] {
+            let mark = dir.join(name);
+            let noted = match (is_so, mark.exists()) {
+                (true, false) => write_whole(&mark, &[]),
+                (false, true) => std::fs::remove_file(&mark),
+                (true, true) | (false, false) => Ok(()),
+            };
+            noted.map_err(|error| failed(&format!("cannot note whether a volume is {name}"), &error))?;
         }
         if self.volume_limits(volume.id).is_ok_and(|kept| kept == volume.limits) {
             return Ok(());

@@ -26,7 +26,7 @@ use crate::guests::Guests;
 use crate::launch::Launch;
 use crate::layout::failed;
 use crate::monitor;
-use crate::plug::{Opened, unsure};
+use crate::plug::{Opened, Terms, unsure};
 use crate::process::{self, Process};
 use crate::running::{COMMAND, Phase, Running};
 use crate::start::log_pipe;
@@ -232,7 +232,7 @@ impl Guests {
             running.up().await?;
             let file = File::options().read(true).write(true).open(self.layout.volume_disk(volume));
             let file = file.map_err(|error| failed("cannot open the volume", &error))?;
-            running.open(Drive(volume), Opened::File(file), None, None).await?;
+            running.open(Drive(volume), Opened::File(file), Terms::default()).await?;
             self.listen_for(&running, volume, lent).await?;
             self.export_lent(&running, volume).await
         };

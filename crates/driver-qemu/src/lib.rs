@@ -12,7 +12,7 @@
 //! - its output: `qmp` (pure) and `monitor`, `console`, `tail` (bounded logs), `running` (a guest that this agent manages),
 //!   `care` (tasks while it runs)
 //! - its disks: `prepare`, `images` and `evict`, `convert`, `disk`, `iso` (config drive), `layout`
-//! - disks that outlive it: `volumes`, `volume_data`, `volume_copies`, `drive` (pure), `plug`; `pools` and `ceph` where other nodes
+//! - disks that outlive it: `volumes`, `volume_data`, `volume_copies`, `drive` (pure), `plug`; `pools`, `ceph` and `full_pools` where other nodes
 //!   reach them too; `lend` and `tls` for guests of other nodes; `elsewhere`; `sealing` (encrypted ones)
 //! - its network: `net`
 //! - features of guests, for placement: `features`
@@ -33,6 +33,7 @@ mod drive;
 mod elsewhere;
 mod evict;
 mod features;
+mod full_pools;
 mod guests;
 mod hardware;
 mod host;
@@ -177,6 +178,10 @@ impl Driver for QemuDriver {
         self.guests.take_stock().await
     }
 
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+        self.guests.ceph()?.volumes(pool).await
+    }
+
     fn watch(&self, watcher: Arc<dyn Watcher>) {
         self.guests.watch(watcher);
         self.guests.lend_again();
@@ -244,6 +249,16 @@ impl Driver for QemuDriver {
         into: &Path,
     ) -> Result<(), DriverError> {
         self.guests.export_volume(guest, volume, format, into).await
+    }
+
+    async fn export_unmade(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        self.guests.export_unmade(volume, images, format, into).await
     }
 
     fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {

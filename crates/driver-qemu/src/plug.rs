@@ -13,7 +13,7 @@ use driver::{DriverError, Lender};
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::drive::{Drive, KEY, Source};
+use crate::drive::{Between, Drive, KEY, Source};
 use crate::monitor::CommandError;
 use crate::qmp::Event;
 use crate::running::{COMMAND, Running};
@@ -48,6 +48,15 @@ pub(crate) enum Opened {
     Lent(Lender, File),
 }
 
+/// On which terms a guest has a volume.
+#[derive(Default)]
+pub(crate) struct Terms {
+    /// Its key, if it is encrypted.
+    pub(crate) secret: Option<String>,
+    pub(crate) limits: Option<Value>,
+    pub(crate) is_read_only: bool,
+}
+
 impl Running {
     pub(crate) async fn plugged(&self, drive: Drive) -> Result<Plugged, DriverError> {
         let cannot = |error| unsure("cannot look at the guest's disks", error);
@@ -77,13 +86,9 @@ impl Running {
     }
 
     /// Has QEMU open the data of a volume that the guest does not have. The guest does not see it yet.
-    pub(crate) async fn open(
-        &self,
-        drive: Drive,
-        data: Opened,
-        secret: Option<String>,
-        limits: Option<Value>,
-    ) -> Result<(), DriverError> {
+    pub(crate) async fn open(&self, drive: Drive, data: Opened, terms: Terms) -> Result<(), DriverError> {
+        let Terms { secret, limits, is_read_only } = terms;
+        let between = Between { is_sealed: secret.is_some(), is_limited: limits.is_some(), is_read_only };
         let opened = async {
             let source = match data {
                 Opened::File(file) => {
@@ -108,16 +113,14 @@ impl Running {
                     Source::Lent(lender)
                 }
             };
-            let is_sealed = secret.is_some();
             if let Some(secret) = secret {
                 let secret = json!({"qom-type": "secret", "id": drive.secret(), "data": secret});
                 self.tell("object-add", secret).await?;
             }
-            let is_limited = limits.is_some();
             if let Some(limits) = limits {
                 self.tell("object-add", limits).await?;
             }
-            for layer in drive.layers(&source, is_sealed, is_limited) {
+            for layer in drive.layers(&source, between) {
                 self.tell("blockdev-add", layer).await?;
             }
             Ok(())

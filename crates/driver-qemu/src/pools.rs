@@ -117,7 +117,8 @@ impl Guests {
         pool: &str,
     ) -> Result<(), DriverError> {
         let (ceph, from, image) = (self.ceph()?, image(there, from), image(pool, to.id));
-        if ceph.bytes(&image).await?.is_some() {
+        let is_there = ceph.bytes(&image).await?.is_some();
+        if is_there && to.fresh {
             return Ok(());
         }
         let fresh = unfinished(&image);
@@ -127,6 +128,13 @@ impl Guests {
         let copied = async {
             ceph.copy(&held, &fresh).await?;
             ceph.grow(&fresh, to.gib).await?;
+            if is_there {
+                // One that had it before and does not know that it is over is refused first, and stays so.
+                let turn = ceph.turn(&image).await?.number + 1;
+                ceph.take(&image, turn).await?;
+                ceph.take(&fresh, turn).await?;
+                ceph.remove(&image).await?;
+            }
             ceph.finish(&image).await
         };
         let copied = copied.await;
@@ -224,10 +232,13 @@ impl Guests {
     /// finds the lock, also if this node is cut off from the pool by then.
     pub(crate) async fn confirm(&self, running: &Running, volume: VolumeId, by: &Elsewhere) -> Result<(), DriverError> {
         let Place::Pool(pool) = &by.place else { return Ok(()) };
-        let (top, bytes) = running.size(Drive(volume)).await?;
-        // Of the same size: nothing changes, and it cannot be done without the lock.
-        let locked = running.tell("block_resize", json!({"node-name": top, "size": bytes})).await;
-        locked.map_err(|error| unsure("cannot lock the volume", error))?;
+        // A guest that only reads takes no lock, and harms nobody.
+        if !self.layout.is_read_only(volume) {
+            let (top, bytes) = running.size(Drive(volume)).await?;
+            // Of the same size: nothing changes, and it cannot be done without the lock.
+            let locked = running.tell("block_resize", json!({"node-name": top, "size": bytes})).await;
+            locked.map_err(|error| unsure("cannot lock the volume", error))?;
+        }
         if self.ceph()?.turn(&image(pool, volume)).await?.number != by.turn {
             return Err(DriverError::Refused(format!("another server has got the volume {volume} meanwhile")));
         }

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use driver::{Data, DriverError, GuestId, ImageFormat, Volume, VolumeId};
+use driver::{Data, DriverError, GuestId, ImageFormat, ImageSource, Volume, VolumeId};
 
 use crate::disk::{keep, missing};
 use crate::drive::Drive;
@@ -35,7 +35,9 @@ impl Guests {
             (Some(_) | None, None) => {}
         }
         let path = self.layout.volume_disk(to.id);
-        if path.exists() {
+        if !to.fresh {
+            self.reclaim(to.id, u64::MAX).await?;
+        } else if path.exists() {
             return Ok(());
         }
         let cannot = |error: std::io::Error| failed("cannot copy the volume", &error);
@@ -63,10 +65,36 @@ impl Guests {
         if let Some(pool) = &data.pool {
             return self.export_from_pool(volume, pool, format, into).await;
         }
-        let Some(arguments) = conversion(format) else { return self.write_volume(guest, volume, into).await };
+        self.export_as(format, into, async |copy| self.write_volume(guest, volume, copy).await).await
+    }
+
+    pub(crate) async fn export_unmade(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        let bytes = bytes_of(volume.gib)?;
+        let write = async |copy: &Path| {
+            let Some(image) = &volume.image else { return self.tools.create_empty(copy, bytes).await };
+            self.copy(image, images, copy).await?;
+            self.tools.grow_volume(copy, bytes).await
+        };
+        self.export_as(format, into, write).await
+    }
+
+    /// Makes a file of this format at `into`, of the qcow2 file that `write` writes where it is told to.
+    async fn export_as(
+        &self,
+        format: ImageFormat,
+        into: &Path,
+        write: impl AsyncFnOnce(&Path) -> Result<(), DriverError>,
+    ) -> Result<(), DriverError> {
+        let Some(arguments) = conversion(format) else { return write(into).await };
         let copy = into.with_extension("qcow2");
         let written = async {
-            self.write_volume(guest, volume, &copy).await?;
+            write(&copy).await?;
             let arguments = ["convert", "-q", "-f", "qcow2"].iter().chain(arguments).map(|word| (*word).to_owned());
             self.tools.image_tool("cannot export the volume", arguments.collect(), &[&copy, into]).await.map(drop)
         };

@@ -15,7 +15,7 @@ use crate::elsewhere::Place;
 use crate::guests::Guests;
 use crate::hardware::{BRIDGE, Kept};
 use crate::layout::failed;
-use crate::plug::{Opened, Plugged};
+use crate::plug::{Opened, Plugged, Terms};
 use crate::running::Running;
 use crate::tls;
 
@@ -179,7 +179,9 @@ impl Guests {
         kept.write(&dir)?;
         let limits = Drive(volume).limits(&self.layout.volume_limits(volume)?);
         let plugged = async {
-            running.open(Drive(volume), data, secret, limits).await?;
+            running
+                .open(Drive(volume), data, Terms { secret, limits, is_read_only: self.layout.is_read_only(volume) })
+                .await?;
             if let Some(by) = &by {
                 self.confirm(running, volume, by).await?;
             }

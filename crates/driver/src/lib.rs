@@ -139,6 +139,9 @@ pub trait Driver: Send + Sync {
     /// Everything on the node that costs something, from what is there and not from any record of it: for audits.
     async fn take_stock(&self) -> Result<Stock, DriverError>;
 
+    /// The volumes whose data is in a pool: for audits.
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError>;
+
     /// Tells `watcher` from now on about guests that end by themselves, including those found running.
     fn watch(&self, watcher: Arc<dyn Watcher>);
 
@@ -190,7 +193,8 @@ pub trait Driver: Send + Sync {
     async fn ensure_size(&self, guest: Option<GuestId>, volume: &Data, gib: u64) -> Result<(), DriverError>;
 
     /// Makes the data of `to` as a copy of the volume `from`, which the guest has, as that is at one moment. `to` may be larger. It may be
-    /// in another place: then it may also be the same volume, which no guest has.
+    /// in another place: then it may also be the same volume, which no guest has. If `to` is not fresh, it has its old data until the copy
+    /// is whole.
     async fn ensure_copied(&self, guest: Option<GuestId>, from: &Data, to: &Volume) -> Result<(), DriverError>;
 
     /// Writes a volume, which the guest has, as one file of this format to `into`, as it is at one moment.
@@ -198,6 +202,15 @@ pub trait Driver: Send + Sync {
         &self,
         guest: Option<GuestId>,
         volume: &Data,
+        format: ImageFormat,
+        into: &std::path::Path,
+    ) -> Result<(), DriverError>;
+
+    /// The same of a volume that has no data yet, with what it starts from. Nothing else of it is made.
+    async fn export_unmade(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
         format: ImageFormat,
         into: &std::path::Path,
     ) -> Result<(), DriverError>;

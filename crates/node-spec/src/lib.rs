@@ -9,7 +9,7 @@
 //! - [`network`], [`port`], [`rule`], [`group`]: networks in parts, because these change apart. What one more server costs does not
 //!   grow with those that are there.
 //! - [`across`], [`router`]: what lies between this node and others.
-//! - [`found`]: what is found on a node.
+//! - [`found`]: what is found on a node. [`orders`]: what its agent understands.
 //!
 //! Deliberately absent: making any of it so, and deciding what it should be.
 
@@ -20,6 +20,7 @@ pub mod guest;
 pub mod hardware;
 mod message;
 pub mod network;
+pub mod orders;
 pub mod port;
 pub mod router;
 pub mod rule;

@@ -40,6 +40,8 @@ pub struct Volume {
     pub lender: Option<Lender>,
     /// How what is on it is encrypted; nothing: it is not.
     pub encryption: Option<Encryption>,
+    /// Whether the guest can only read it.
+    pub is_read_only: bool,
 }
 
 /// How a volume is encrypted. Its key is told with each order, and is in no log.
@@ -135,6 +137,7 @@ impl From<&Volume> for message::Volume {
             copy_of: volume.copy_of.map(|source| bytes(source.as_uuid())).unwrap_or_default(),
             lender: volume.lender.as_ref().map(Into::into),
             encryption: volume.encryption.map(|how| message::Encryption { bits: how.bits, seals: how.seals }),
+            is_read_only: volume.is_read_only,
         }
     }
 }
@@ -181,6 +184,7 @@ impl TryFrom<message::Volume> for Volume {
             copy_of: if volume.copy_of.is_empty() { None } else { Some(VolumeId::from_uuid(id(&volume.copy_of)?)) },
             lender: volume.lender.map(Lender::try_from).transpose()?,
             encryption: volume.encryption.map(|how| Encryption { bits: how.bits, seals: how.seals }),
+            is_read_only: volume.is_read_only,
         })
     }
 }

@@ -5,7 +5,7 @@
 //! - `create`, with `request`, `resolve`, `cards`, `disks` and `files` for what it names; `power`, `delete`, `update`: servers.
 //! - [`flavors`], [`keypairs`], [`groups`]: what servers refer to. [`limits`]: what a project may have. [`reservations`]:
 //!   capacity that is held for servers to come. `volumes`, `ports`: disks and network cards that come to servers and leave them.
-//!   `copies`: what is made of volumes. `transfers`: volumes that go to other projects. `consoles`: tickets for them.
+//!   `copies`: what is made of volumes; `revert`: the way back. `transfers`: volumes that go to other projects. `consoles`: tickets for them.
 //! - `access`: who may see and change what. `charge`: what a server costs its project. `error`: why a request is refused.
 
 mod access;
@@ -29,6 +29,7 @@ mod request;
 pub mod reservations;
 mod resolve;
 mod retype;
+mod revert;
 mod transfers;
 mod update;
 pub(crate) mod volumes;

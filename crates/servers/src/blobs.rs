@@ -100,12 +100,15 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
     // Works are few; servers without a node may be many, and so may volumes.
     let works = reader.all::<Work>().filter_map(Result::ok);
     works.into_iter().any(|(work, _)| {
-        let starts_here = |volume: &Volume| {
-            volume.node.as_deref() == Some(node) && volume.image.as_ref().is_some_and(|image| image.sha256 == sha256)
-        };
+        let starts = |volume: &Volume| volume.image.as_ref().is_some_and(|image| image.sha256 == sha256);
+        let starts_here = |volume: &Volume| volume.node.as_deref() == Some(node) && starts(volume);
         let volume = |id: &str| reader.get::<Volume>(&id).ok().flatten().map(|(volume, _)| volume);
         if work.kind == VOLUME_ATTACH {
             return volume(&work.subject).is_some_and(|volume| starts_here(&volume));
+        }
+        if work.kind == VOLUME_UPLOAD {
+            return volume(&work.subject).is_some_and(|volume| starts(&volume))
+                && exporter(reader, &work).as_deref() == Some(node);
         }
         if work.kind != BOOT {
             return false;
@@ -121,6 +124,21 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
     })
 }
 
+/// The node that was chosen to make the image of a volume without data.
+fn exporter(reader: &Reader<'_>, work: &Work) -> Option<String> {
+    let last = coordinator::record::journal(reader, work.id).ok()?.pop()?;
+    Some(VolumeWork::decode(last.state).ok()?.node)
+}
+
+/// The node that has the disk which a server boots from.
+fn root_of(reader: &Reader<'_>, server: &str) -> Option<String> {
+    let mut attached = reader.by::<Attachment>(BY_SERVER, server).filter_map(Result::ok);
+    match attached.find(|(attachment, _)| attachment.is_root) {
+        Some((root, _)) => reader.get::<Volume>(&root.volume).ok()??.0.node,
+        None => reader.get::<Server>(&server).ok()??.0.node,
+    }
+}
+
 /// Whether `image` awaits the disk of a server that runs on `node`, or a volume that is there: what that node may upload, and
 /// nothing else.
 fn awaited_from(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
@@ -129,11 +147,12 @@ fn awaited_from(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
     works.into_iter().any(|(work, _)| {
         let asked = || VolumeWork::decode(work.input.clone());
         let (awaiting, place) = match work.kind.as_str() {
-            SNAPSHOT => (
-                ServerWork::decode(work.input.clone()).map(|asked| asked.image),
-                reader.get::<Server>(&work.subject).ok().flatten().and_then(|(server, _)| server.node),
-            ),
-            VOLUME_UPLOAD => (asked().map(|asked| asked.image), data_of(&work.subject)),
+            SNAPSHOT => {
+                (ServerWork::decode(work.input.clone()).map(|asked| asked.image), root_of(reader, &work.subject))
+            }
+            VOLUME_UPLOAD => {
+                (asked().map(|asked| asked.image), data_of(&work.subject).or_else(|| exporter(reader, &work)))
+            }
             VOLUME_BACKUP => {
                 let source = asked().ok().and_then(|asked| ids::uuid::Uuid::from_slice(&asked.source).ok());
                 (asked().map(|asked| asked.image), source.and_then(|source| data_of(&source.to_string())))

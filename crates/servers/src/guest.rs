@@ -216,5 +216,6 @@ pub(crate) fn disk(
         copy_of,
         lender: None,
         encryption,
+        is_read_only: volume.is_read_only == Some(true),
     }
 }

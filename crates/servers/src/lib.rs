@@ -36,7 +36,7 @@ pub mod metadata;
 pub mod needs;
 pub mod operation;
 pub mod password;
-mod reach;
+pub mod reach;
 pub mod reports;
 pub mod reservation;
 mod room;
@@ -86,7 +86,11 @@ pub fn indexes() -> Vec<Index> {
     fn traits(_: &Key, bytes: &Bytes) -> Vec<String> {
         Server::decode(bytes).map(|server| server.needs().required.into_iter().collect()).unwrap_or_default()
     }
+    fn stall(_: &Key, bytes: &Bytes) -> Vec<String> {
+        server(bytes, |server| server.stall().map(str::to_owned))
+    }
     let present = [
+        Index::new(reports::BY_STALL, Server::TABLE, stall),
         Index::new(needs::BY_TRAIT, Server::TABLE, traits),
         Index::new(list::BY_AGE, Server::TABLE, list::terms),
         Index::new(BY_NODE, Server::TABLE, node),

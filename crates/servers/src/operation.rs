@@ -31,6 +31,8 @@ pub const VOLUME_UPLOAD: &str = "volume.upload";
 pub const VOLUME_BACKUP: &str = "volume.backup";
 /// Gives a volume the data of a backup in place of its own.
 pub const VOLUME_RESTORE: &str = "volume.restore";
+/// Gives a volume the data of one of its snapshots back.
+pub const VOLUME_REVERT: &str = "volume.revert";
 /// Brings a volume to other storage.
 pub const VOLUME_MOVE: &str = "volume.move";
 /// Tells nodes that an attachment has ended.

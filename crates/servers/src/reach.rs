@@ -1,7 +1,8 @@
-//! Which nodes reach a pool in which volumes are.
+//! Which nodes reach a pool in which volumes are, and which understand an order.
 
 use config::{Place, pools};
 use node_spec::CEPH;
+use node_spec::orders::Level;
 use pki::Role;
 use placement::Node;
 use store::{DecodeError, Reader};
@@ -28,4 +29,19 @@ pub(crate) fn nodes(reader: &Reader<'_>, pool: &str) -> Result<Vec<String>, Deco
         }
     }
     Ok(able)
+}
+
+/// All pools, each with these nodes.
+pub fn pools(reader: &Reader<'_>) -> Vec<(String, Vec<String>)> {
+    let with_nodes = |pool: String| (pool.clone(), nodes(reader, &pool).unwrap_or_default());
+    pools::known(reader).into_iter().map(with_nodes).collect()
+}
+
+/// Refuses a node whose agent would misunderstand orders of this level.
+pub(crate) fn understands(reader: &Reader<'_>, node: &str, level: Level) -> Result<(), String> {
+    let found = reader.get::<Node>(&node).map_err(|error| error.to_string())?;
+    match found.is_some_and(|(node, _)| level.is_in(&node.facts)) {
+        true => Ok(()),
+        false => Err(format!("the agent of {node} is of an earlier release, which cannot do that")),
+    }
 }

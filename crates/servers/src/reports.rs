@@ -2,6 +2,7 @@
 //!
 //! Reports change a server's record if they are about its newest run; a report that changes nothing writes nothing.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -16,6 +17,20 @@ use world::{Wall, World};
 use crate::action::Action;
 use crate::server::{Server, ServerId, Stall, VmState};
 use crate::{location, password};
+
+/// Finds servers by why they stand still.
+pub(crate) const BY_STALL: &str = "server by stall";
+
+/// The servers that stand still although they are to run, by their node and the reason.
+pub fn stalled(reader: &Reader<'_>) -> BTreeMap<(String, String), Vec<ServerId>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let entries = reader.terms_under(BY_STALL, "", (None, None)).filter_map(|(_, key)| reader.entry(key));
+    for (server, _) in entries.filter_map(|entry| Server::decode_entry(entry).ok()) {
+        let why = server.stall().unwrap_or_default().to_owned();
+        all.entry((server.node.unwrap_or_default(), why)).or_default().push(server.id);
+    }
+    all
+}
 
 /// Keeps what nodes tell of guests in the records of their servers.
 pub struct GuestRecords {
@@ -171,8 +186,6 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use placement::{Claim, Node, Provider, ProviderId, TakerId};
     use proto::compute::state::v1 as stored;
     use store::Txn;

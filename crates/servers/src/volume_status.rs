@@ -7,7 +7,7 @@ use volumes::{Attachment, Phase, Transfer, Volume};
 
 use crate::operation::{
     VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_DETACH, VOLUME_EXTEND, VOLUME_MOVE,
-    VOLUME_RESTORE, VOLUME_UPLOAD,
+    VOLUME_RESTORE, VOLUME_REVERT, VOLUME_UPLOAD,
 };
 
 /// How a volume is.
@@ -31,6 +31,8 @@ pub enum VolumeStatus {
     Extending,
     /// It is getting the data of a backup.
     Restoring,
+    /// It is getting the data of a snapshot back.
+    Reverting,
     /// It is on its way to other storage.
     Moving,
     /// It is going.
@@ -52,6 +54,7 @@ impl VolumeStatus {
             VolumeStatus::Offered => "awaiting-transfer",
             VolumeStatus::Extending => "extending",
             VolumeStatus::Restoring => "restoring-backup",
+            VolumeStatus::Reverting => "reverting",
             VolumeStatus::Moving => "retyping",
             VolumeStatus::Deleting => "deleting",
             VolumeStatus::Error => "error",
@@ -68,6 +71,7 @@ impl VolumeStatus {
             Some(VOLUME_DELETE) => return VolumeStatus::Deleting,
             Some(VOLUME_MOVE) => return VolumeStatus::Moving,
             Some(VOLUME_RESTORE) => return VolumeStatus::Restoring,
+            Some(VOLUME_REVERT) => return VolumeStatus::Reverting,
             Some(VOLUME_COPY | VOLUME_BACKUP) => return VolumeStatus::Creating,
             Some(VOLUME_UPLOAD) => return VolumeStatus::Uploading,
             Some(_) | None => {}

@@ -19,6 +19,10 @@ pub struct Change {
     pub metadata: Option<BTreeMap<String, String>>,
     /// Whether servers may boot from it.
     pub bootable: Option<bool>,
+    /// Whether the next server that has it can only read it.
+    pub is_read_only: Option<bool>,
+    /// All that is said of the system on it.
+    pub properties: Option<BTreeMap<String, String>>,
     /// Whether the reason is forgotten for which the last thing that was done to it has failed.
     pub is_well: bool,
 }
@@ -39,6 +43,14 @@ impl Change {
         }
         if let Some(bootable) = self.bootable {
             next.bootable = bootable;
+        }
+        next.is_read_only = self.is_read_only.or(next.is_read_only);
+        if let Some(properties) = self.properties {
+            // An image may have brought more than an owner may add.
+            if properties.len() > volume.system().len() {
+                check_metadata(&properties)?;
+            }
+            next.properties = Some(properties);
         }
         if self.is_well {
             next.fault = None;

@@ -88,6 +88,8 @@ pub fn make(
         is_void: false,
         kind,
         sealed: None,
+        is_read_only: None,
+        properties: None,
         created: now,
         updated: now,
     };

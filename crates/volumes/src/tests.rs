@@ -50,6 +50,8 @@ fn records_are_read_as_they_were_written() {
             is_void: true,
             kind: Some(KindId::random(&world)),
             sealed: Some(crate::Sealed { key: "sealed".into(), bits: 256, is_new: true }),
+            is_read_only: Some(false),
+            properties: Some(BTreeMap::new()),
             created: Wall::from_micros(4),
             updated: Wall::from_micros(5),
         };

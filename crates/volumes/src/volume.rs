@@ -154,6 +154,10 @@ pub struct Volume {
     pub kind: Option<KindId>,
     /// How its data is encrypted; nothing: it is not, or there is none yet.
     pub sealed: Option<Sealed>,
+    /// Whether servers can only read it; nothing: its owner has never said.
+    pub is_read_only: Option<bool>,
+    /// What its owner says of the system on it, in place of what its image said.
+    pub properties: Option<BTreeMap<String, String>>,
     /// When it was made.
     pub created: Wall,
     /// When it was last changed.
@@ -187,6 +191,12 @@ impl Volume {
             (Some(_), _) => Shelf::Snapshots,
             (None, Some(_)) => Shelf::Backups,
         }
+    }
+
+    /// What is said of the system on it, as of an image.
+    pub fn system(&self) -> BTreeMap<String, String> {
+        let of_image = self.image.as_ref().map(|image| &image.shown);
+        self.properties.as_ref().or(of_image).cloned().unwrap_or_default()
     }
 
     /// The node whose disk its data is on.
@@ -269,6 +279,8 @@ impl Record for Volume {
             kind: self.kind.map(|kind| bytes(kind.as_uuid())).unwrap_or_default(),
             pool: self.pool.clone().unwrap_or_default(),
             sealed: self.sealed.as_ref().map(Into::into),
+            is_read_only: self.is_read_only,
+            properties: self.properties.clone().map(|items| stored::Properties { items }),
         }
     }
 
@@ -284,6 +296,8 @@ impl Record for Volume {
             is_void: stored.is_void,
             kind: uuid_if_given(&stored.kind)?.map(KindId::from_uuid),
             sealed: stored.sealed.map(Into::into),
+            is_read_only: stored.is_read_only,
+            properties: stored.properties.map(|properties| properties.items),
             id: VolumeId::from_uuid(uuid(&stored.id)?),
             project: stored.project.parse().map_err(|error| format!("its project: {error}"))?,
             user: stored.user.parse().map_err(|error| format!("its user: {error}"))?,

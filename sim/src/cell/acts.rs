@@ -57,6 +57,10 @@ impl Driver for Acts {
         self.driver.take_stock().await
     }
 
+    async fn volumes_in(&self, pool: &str) -> Result<Vec<VolumeId>, DriverError> {
+        self.driver.volumes_in(pool).await
+    }
+
     fn watch(&self, watcher: Arc<dyn Watcher>) {
         self.driver.watch(watcher);
     }
@@ -123,6 +127,16 @@ impl Driver for Acts {
         into: &Path,
     ) -> Result<(), DriverError> {
         self.act("export volume", self.driver.export_volume(guest, volume, format, into)).await
+    }
+
+    async fn export_unmade(
+        &self,
+        volume: &Volume,
+        images: &dyn ImageSource,
+        format: ImageFormat,
+        into: &Path,
+    ) -> Result<(), DriverError> {
+        self.act("export unmade volume", self.driver.export_unmade(volume, images, format, into)).await
     }
 
     fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {

@@ -127,6 +127,12 @@ pub enum Script {
     CopyAlone,
     /// Such a volume becomes an image.
     Upload,
+    /// So does one that has no data yet.
+    UploadUnmade,
+    /// A volume that no server has gets the data of its snapshot back.
+    Revert,
+    /// A volume is taken from a server whose system is not asked.
+    CutOff,
     /// A backup is made of the volume of a server that runs.
     BackUp,
     /// A volume that no server has gets the data of its backup.
@@ -143,7 +149,7 @@ pub enum Script {
 
 impl Script {
     /// All of them.
-    pub const ALL: [Script; 52] = [
+    pub const ALL: [Script; 55] = [
         Script::Boot,
         Script::BootWithoutRoom,
         Script::Delete,
@@ -190,6 +196,9 @@ impl Script {
         Script::DeleteDuringCopy,
         Script::CopyAlone,
         Script::Upload,
+        Script::UploadUnmade,
+        Script::Revert,
+        Script::CutOff,
         Script::BackUp,
         Script::Restore,
         Script::Plug,
@@ -247,6 +256,9 @@ impl Script {
             Script::DeleteDuringCopy => "delete-during-copy",
             Script::CopyAlone => "copy-alone",
             Script::Upload => "upload",
+            Script::UploadUnmade => "upload-unmade",
+            Script::Revert => "revert",
+            Script::CutOff => "cut-off",
             Script::BackUp => "back-up",
             Script::Restore => "restore",
             Script::Plug => "plug",
@@ -293,7 +305,15 @@ impl Script {
                 cards::plug(cell, oracle).await;
                 let _checked_at_the_end = trial::ends(cell).await;
             }
-            Script::Attach | Script::DeleteDuringAttach => {
+            Script::Revert => {
+                create(cell, oracle, "it").await;
+                disks::make(cell).await;
+                for first in [Ask::Attach, Ask::Snapshot, Ask::Detach] {
+                    let _checked_at_the_end = trial::ends(cell).await;
+                    disks::ask(cell, oracle, first).await;
+                }
+            }
+            Script::Attach | Script::DeleteDuringAttach | Script::UploadUnmade => {
                 create(cell, oracle, "it").await;
                 disks::make(cell).await;
                 let _checked_at_the_end = trial::ends(cell).await;
@@ -353,6 +373,7 @@ impl Script {
                 let _checked_at_the_end = trial::ends(cell).await;
             }
             Script::AttachAgain
+            | Script::CutOff
             | Script::Detach
             | Script::Extend
             | Script::DeleteVolume
@@ -422,7 +443,8 @@ impl Script {
             Script::DeleteDuringDetach if !disks::is_so(cell, Ask::Detach) => {
                 Some("the volume has gone with the server".to_owned())
             }
-            Script::Detach | Script::DetachFromAway if !disks::is_so(cell, Ask::Detach) => {
+            Script::Revert if !disks::is_so(cell, Ask::Revert) => Some("the volume was not reverted".to_owned()),
+            Script::Detach | Script::DetachFromAway | Script::CutOff if !disks::is_so(cell, Ask::Detach) => {
                 Some("the server has the volume".to_owned())
             }
             Script::Extend | Script::ExtendBorrowed if !disks::is_so(cell, Ask::Extend) => {
@@ -445,12 +467,17 @@ impl Script {
             }
             Script::Copy if !disks::is_so(cell, Ask::Snapshot) => Some("there is no snapshot".to_owned()),
             Script::CopyAlone if !disks::is_so(cell, Ask::Clone) => Some("there is no copy".to_owned()),
-            Script::Upload if !has_own_image(cell) => Some("the volume was not uploaded".to_owned()),
+            Script::Upload | Script::UploadUnmade if !has_own_image(cell) => {
+                Some("the volume was not uploaded".to_owned())
+            }
             Script::BackUp if !disks::is_so(cell, Ask::BackUp) => Some("there is no backup".to_owned()),
             Script::Restore if !disks::is_so(cell, Ask::Restore) => Some("the volume was not restored".to_owned()),
             Script::Plug if cards::count(cell) != 2 => Some("the server does not have the card".to_owned()),
             Script::Unplug if cards::count(cell) != 1 => Some("the server has the card".to_owned()),
             Script::Copy
+            | Script::UploadUnmade
+            | Script::Revert
+            | Script::CutOff
             | Script::DeleteDuringCopy
             | Script::CopyAlone
             | Script::Upload
@@ -541,7 +568,9 @@ impl Script {
             Script::DeleteVolume => disks::ask(cell, oracle, Ask::Delete).await,
             Script::Copy => disks::ask(cell, oracle, Ask::Snapshot).await,
             Script::CopyAlone => disks::ask(cell, oracle, Ask::Clone).await,
-            Script::Upload => disks::upload(cell).await,
+            Script::Upload | Script::UploadUnmade => disks::upload(cell).await,
+            Script::Revert => disks::ask(cell, oracle, Ask::Revert).await,
+            Script::CutOff => disks::ask(cell, oracle, Ask::CutOff).await,
             Script::BackUp => disks::ask(cell, oracle, Ask::BackUp).await,
             Script::Restore => disks::ask(cell, oracle, Ask::Restore).await,
             Script::DeleteDuringCopy => {

@@ -7,7 +7,7 @@ use cell_tests::ceph::{Ceph, POOL};
 use cell_tests::counting::Tenant;
 use cell_tests::rig::{Daemon, Rig, Shape};
 use cell_tests::{Storage, pause, until};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// Longer than a host may be away before its volumes are free.
 const FREE_WITHIN: Duration = Duration::from_secs(120);
@@ -61,6 +61,43 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
         storage.delete("volume", &copy);
     }
     println!("another host has read it, and its copies");
+
+    let act = |body: Value| {
+        let path = format!("/volume/v3/volumes/{volume}/action");
+        let version = [("OpenStack-API-Version", "volume 3.40")];
+        tenant.admin.send("POST", &path, &version, Some(body.to_string().as_bytes())).expect("an answer").is(202);
+        storage.becomes("volume", &volume, "available");
+    };
+    act(json!({ "revert": { "snapshot_id": snapshot } }));
+    act(json!({ "os-update_readonly_flag": { "readonly": true } }));
+    storage.attach(&b, &volume);
+    tenant.tells(&b, "last: a ");
+    pause(Duration::from_secs(3));
+    assert!(tenant.told(&b).contains("last: a "), "it was written to: {}", tenant.told(&b));
+    act(json!({ "os-force_detach": {} }));
+    act(json!({ "os-update_readonly_flag": { "readonly": false } }));
+    println!("it was as its snapshot again, could only be read, and was taken away by force");
+
+    storage.attach(&a, &volume);
+    tenant.tells(&a, "last: a ");
+    for is_full in [true, false] {
+        ceph.fill(is_full);
+        until("the status says whether the pool is full", FREE_WITHIN, || {
+            let status = rig.said(&control, &["status"]);
+            let shown = tenant.admin.get(&format!("/compute/v2.1/servers/{a}")).body;
+            let waits = shown["server"]["OS-EXT-STS:power_state"] == 3;
+            if (status.contains("is full"), waits) == (is_full, is_full) { Ok(()) } else { Err(status) }
+        });
+    }
+    let before = tenant.told(&a);
+    until("the server goes on", FREE_WITHIN, || if tenant.told(&a) == before { Err(before.clone()) } else { Ok(()) });
+    storage.detach(&a, &volume);
+    let stray = "00000000-0000-4000-8000-000000000001";
+    ceph.stray(&format!("volume-{stray}"), true);
+    let audit = rig.said(&control, &["audit"]);
+    assert!(audit.contains(stray), "{audit}");
+    ceph.stray(&format!("volume-{stray}"), false);
+    println!("a full pool was told of, and the server went on; an audit found a stray volume");
 
     for (name, place) in [("disks", "local"), ("shared", POOL)] {
         let kind = json!({ "volume_type": { "name": name, "extra_specs": { "volume_backend_name": place } } });

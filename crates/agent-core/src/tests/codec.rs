@@ -123,6 +123,7 @@ fn full_volume() -> Volume {
         encryption: Some(driver::Encryption { bits: 256, seals: true }),
         image: Some(spec(11).image.clone()),
         is_root: true,
+        is_read_only: true,
         ..disk(7, true)
     }
 }
@@ -162,7 +163,12 @@ fn every_entry_survives_its_bytes() {
         Act::Copy { from: full_volume().data(), to: Arc::new(full_volume()) },
         Act::Copy { from: disk(7, false).data(), to: Arc::new(full_volume()) },
         Act::Copy { from: full_volume().data(), to: Arc::new(disk(7, true)) },
-        Act::Upload { volume: full_volume().data(), image, format: driver::ImageFormat::Vdi },
+        Act::Upload {
+            volume: full_volume().data(),
+            image,
+            format: driver::ImageFormat::Vdi,
+            unmade: Some(full_volume().into()),
+        },
         Act::Lend(driver::Loan { turn: 5, key: Some("ab".into()), node: "n2".into() }),
         Act::Lend(driver::Loan { turn: 5, key: None, node: String::new() }),
         Act::Plug(Arc::new(card(31))),

@@ -43,6 +43,7 @@ pub(super) fn disk(number: u128, fresh: bool) -> Volume {
         copy_of: None,
         lender: None,
         encryption: None,
+        is_read_only: false,
     }
 }
 
@@ -198,7 +199,7 @@ fn name(op: &Op) -> &'static str {
         Op::Detach(..) => "detach",
         Op::Grow(..) => "grow",
         Op::Copy(..) => "copy",
-        Op::Upload(..) => "upload",
+        Op::Upload(..) | Op::UploadUnmade(..) => "upload",
         Op::Lend(..) => "lend",
         Op::Erase(..) => "erase",
         Op::Plug(..) => "plug",
@@ -286,6 +287,7 @@ impl Machine {
                 self.reads(*guest, *volume)?;
                 self.uploads += 1;
             }
+            Op::UploadUnmade(..) => self.uploads += 1,
             Op::Lend(volume, loan) => {
                 assert!(loan.key.is_none() || !self.writers.contains_key(volume), "nobody here has what is lent");
                 self.loans += 1;

@@ -98,6 +98,7 @@ fn check(script: &str, expected: &str) {
                         volume: disk(named[0], true).data(),
                         image: crate::ImageId::from_uuid(ids::uuid::Uuid::from_u128(5)),
                         format: driver::ImageFormat::Raw,
+                        unmade: None,
                     },
                     "lend" | "reclaim" => {
                         let key = (words[1] == "lend").then(|| "ab".to_owned());

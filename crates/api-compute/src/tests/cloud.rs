@@ -314,6 +314,8 @@ impl Cloud {
             is_void: false,
             kind: None,
             sealed: None,
+            is_read_only: None,
+            properties: None,
             created: now,
             updated: now,
         };

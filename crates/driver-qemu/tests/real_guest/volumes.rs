@@ -52,6 +52,7 @@ pub(super) fn fresh(world: &World, gib: u64) -> Volume {
         copy_of: None,
         lender: None,
         encryption: None,
+        is_read_only: false,
     }
 }
 

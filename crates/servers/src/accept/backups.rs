@@ -122,13 +122,14 @@ fn latest(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<(Image, Revisi
     Ok(latest.map(|(_, found)| found))
 }
 
-/// A volume without a place, which starts from what is in a backup.
+/// A volume without a place, which starts from what is in a backup, or in a snapshot without data.
 pub(crate) fn restored(volume: &Volume, backup: &Volume, now: Wall) -> Volume {
     Volume {
         image: backup.image.clone(),
         sealed: backup.sealed.clone(),
         bootable: backup.bootable,
-        metadata: backup.kept_metadata.clone(),
+        properties: backup.properties.clone(),
+        metadata: if backup.shelf() == Shelf::Backups { &backup.kept_metadata } else { &volume.metadata }.clone(),
         node: None,
         awaits: None,
         is_void: false,

@@ -18,11 +18,13 @@ use volumes::{Attachment, CopyOf, KindId, Sealed, Shelf, Storage, Volume, Volume
 use super::volumes::{own, still, whole};
 use super::{AcceptError, Servers};
 use crate::fields::bytes;
-use crate::operation::{VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_MOVE, VOLUME_RESTORE, VOLUME_UPLOAD};
+use crate::operation::{
+    VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_MOVE, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_UPLOAD,
+};
 use crate::room;
 
 /// What is done to a volume while its data is not there as a whole.
-const IN_PARTS: [&str; 5] = [VOLUME_COPY, VOLUME_BACKUP, VOLUME_RESTORE, VOLUME_MOVE, VOLUME_DELETE];
+const IN_PARTS: [&str; 6] = [VOLUME_COPY, VOLUME_BACKUP, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_MOVE, VOLUME_DELETE];
 
 /// A request for a snapshot or a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -174,14 +176,11 @@ impl Servers {
         self.decide(cx, |reader, txn| {
             let (volume, revision) = own(reader, caller, (Shelf::Volumes, volume))?;
             still(reader, &volume)?;
-            whole(&volume)?;
+            complete(reader, &volume)?;
             free_or_forced(reader, &volume, force)?;
-            if volume.sealed.is_some() {
+            let will_be_sealed = volume.node.is_none() && kind::of(reader, volume.kind)?.encryption.is_some();
+            if volume.sealed.is_some() || will_be_sealed {
                 let text = format!("The volume {} is encrypted, and images are not.", volume.id);
-                return Err(AcceptError::Invalid(text));
-            }
-            if volume.node.is_none() {
-                let text = format!("The volume {} has no data yet: attach it to a server first.", volume.id);
                 return Err(AcceptError::Invalid(text));
             }
             txn.unchanged(volume.key(), revision);
@@ -233,6 +232,7 @@ pub(super) fn copied(cx: &Cx, caller: &Caller, id: VolumeId, from: &Volume) -> V
         kept_metadata: BTreeMap::new(),
         copy_of: None,
         awaits: None,
+        is_read_only: None,
         created: now,
         updated: now,
         ..from.clone()

@@ -41,7 +41,7 @@ pub(super) fn root_properties(
             if !volume.bootable {
                 return Err(AcceptError::Invalid(format!("Block Device {id} is not bootable.")));
             }
-            Ok(volume.image.map(|image| image.shown).unwrap_or_default())
+            Ok(volume.system())
         }
         VolumeSource::Snapshot { id, .. } => {
             let snapshot = volumes::visible_in(reader, caller, (Shelf::Snapshots, id))?;
@@ -49,7 +49,7 @@ pub(super) fn root_properties(
             if !snapshot.bootable {
                 return Err(AcceptError::Invalid(format!("Block Device {id} is not bootable.")));
             }
-            Ok(snapshot.image.map(|image| image.shown).unwrap_or_default())
+            Ok(snapshot.system())
         }
         VolumeSource::New { image: Some(image), .. } => {
             // What may not be seen, or is not there, is refused where the volume is made.

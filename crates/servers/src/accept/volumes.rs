@@ -88,10 +88,25 @@ impl Servers {
 
     /// Accepts that a server shall let go of a volume.
     pub async fn detach(&self, cx: &Cx, caller: &Caller, server: &str, volume: &str) -> Result<(), AcceptError> {
+        self.take_away(cx, caller, (server, volume), false).await
+    }
+
+    /// The same, and the server's system is not asked: from then on it has a disk that fails.
+    pub async fn cut_off(&self, cx: &Cx, caller: &Caller, server: &str, volume: &str) -> Result<(), AcceptError> {
+        self.take_away(cx, caller, (server, volume), true).await
+    }
+
+    async fn take_away(
+        &self,
+        cx: &Cx,
+        caller: &Caller,
+        (server, volume): (&str, &str),
+        force: bool,
+    ) -> Result<(), AcceptError> {
         self.decide(cx, |reader, txn| {
             let (server, server_revision) = changeable(reader, caller, server)?;
             let (attachment, revision) = attachment_of(reader, &server, volume)?;
-            if attachment.phase == Phase::Leaving {
+            if attachment.phase == Phase::Leaving && !force {
                 return Ok(());
             }
             settled("detach_volume", &server)?;
@@ -108,7 +123,7 @@ impl Servers {
             // From now on it stays, also if the server is deleted before it has let go.
             let leaving = Attachment { phase: Phase::Leaving, goes_with_server: false, ..attachment };
             txn.replace(leaving.key(), revision, leaving.encode());
-            let input = VolumeWork { server: bytes(server.id.as_uuid()), ..VolumeWork::default() };
+            let input = VolumeWork { server: bytes(server.id.as_uuid()), force, ..VolumeWork::default() };
             self.on_volume(cx, reader, &volume, VOLUME_DETACH, &input)?.begin(cx, txn);
             note_action(cx, caller, &server, "detach_volume", txn);
             Ok(())
@@ -196,6 +211,9 @@ impl Servers {
             if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {
                 if attachment.phase != Phase::There {
                     return Err(busy(&volume));
+                }
+                if volume.is_read_only == Some(true) {
+                    return Err(AcceptError::Invalid("A read-only volume grows only while no server has it.".into()));
                 }
                 txn.unchanged(attachment.key(), revision);
             }

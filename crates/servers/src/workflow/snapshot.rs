@@ -5,15 +5,17 @@
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
-use proto::agent::v1::{ImageFormat, Snapshot as SnapshotOrder, Upload as UploadOrder, perform_request::Act};
+use images::DiskFormat;
+use proto::agent::v1::{Snapshot as SnapshotOrder, perform_request::Act};
 use proto::compute::state::v1::ServerWorkState;
+use proto::volume::state::v1::VolumeWork;
 use store::{Record, Txn};
 use volumes::Volume;
 
 use super::Context;
 use super::common;
 use super::power::ActionConclusion;
-use crate::fields::bytes;
+use super::volume::upload;
 use crate::operation::{SNAPSHOT, VERSION};
 
 pub(super) fn workflow(context: &Context) -> Workflow {
@@ -45,16 +47,17 @@ impl Step<ServerWorkState> for Upload {
             true => cx.view.read(|reader| common::attached(reader, id)).await??,
             false => Vec::new(),
         };
-        let order = match root.into_iter().find(|(attachment, _)| attachment.is_root) {
-            Some((root, _)) => {
-                let found = cx.view.read(|reader| reader.get::<Volume>(&root.volume)).await??;
-                let pool = found.and_then(|(volume, _)| volume.pool).unwrap_or_default();
-                let volume = bytes(root.volume.as_uuid());
-                Act::Upload(UploadOrder { volume, image, format: ImageFormat::Qcow2.into(), pool })
-            }
-            None => Act::Snapshot(SnapshotOrder { image }),
+        let Some((root, _)) = root.into_iter().find(|(attachment, _)| attachment.is_root) else {
+            common::order(&self.0, cx, &node, Act::Snapshot(SnapshotOrder { image })).await?.tried(cx)?;
+            return Ok(Advance::nothing());
         };
-        common::order(&self.0, cx, &node, order).await?.tried(cx)?;
+        let found = cx.view.read(|reader| reader.get::<Volume>(&root.volume)).await??;
+        let (volume, _) = found.ok_or_else(|| StepError::refused("the volume that it boots from is gone"))?;
+        if volume.sealed.is_some() {
+            return Err(StepError::refused("the volume that it boots from is encrypted, and images are not"));
+        }
+        let asked = VolumeWork { image, format: DiskFormat::Qcow2.name().to_owned(), ..VolumeWork::default() };
+        upload::send(&self.0, cx, &volume, asked).await?;
         Ok(Advance::nothing())
     }
 

@@ -4,6 +4,7 @@
 //! - `volume.detach`: the guest lets go of it, then it is free. - `volume.extend`: room, then the data grows.
 //! - `volume.copy`: a volume or a snapshot gets the data of another. - `volume.upload`: an image gets it.
 //! - `volume.backup`: an image that is kept for a backup gets it. - `volume.restore`: a volume has the data of a backup.
+//! - `volume.revert`: it has that of a snapshot.
 //! - `volume.move`: the data goes to other storage. - `volume.delete`: the data goes, then the record. - [`place`]: where the data of a volume is.
 //! - `volume.forget`: nodes are told of an attachment that has ended. - [`lend`]: a volume for a server on another node.
 //!
@@ -19,8 +20,9 @@ mod grow;
 pub(super) mod lend;
 pub(super) mod place;
 mod restore;
+mod revert;
 mod shift;
-mod upload;
+pub(super) mod upload;
 
 use coordinator::{Advance, StepCx, StepError, Workflow};
 use ids::uuid::Uuid;
@@ -35,7 +37,7 @@ use crate::fields::uuid;
 use crate::reach;
 use crate::server::ServerId;
 
-pub(super) fn workflows(context: &Context) -> [Workflow; 10] {
+pub(super) fn workflows(context: &Context) -> [Workflow; 11] {
     [
         attach::workflow(context),
         detach::workflow(context),
@@ -44,6 +46,7 @@ pub(super) fn workflows(context: &Context) -> [Workflow; 10] {
         upload::workflow(context),
         backup::workflow(context),
         restore::workflow(context),
+        revert::workflow(context),
         erase::workflow(context),
         shift::workflow(context),
         forget::workflow(context),

@@ -39,6 +39,10 @@ pub(super) enum Ask {
     AttachForGood,
     /// The server shall let go of it.
     Detach,
+    /// The same, and its system is not asked.
+    CutOff,
+    /// It shall have the data of its snapshot.
+    Revert,
     /// It shall be larger.
     Extend,
     /// A snapshot shall be made of it.
@@ -69,12 +73,16 @@ pub(super) fn of_new_server() -> Vec<VolumeRequest> {
 
 /// A disk that starts from the only snapshot.
 pub(super) async fn of_snapshot(control: &Control) -> Result<Vec<VolumeRequest>, AcceptError> {
+    let source = VolumeSource::Snapshot { id: the_snapshot(control).await?, gib: Some(MORE_GIB) };
+    Ok(vec![VolumeRequest { source, is_root: false, goes_with_server: true, tag: None, device: None }])
+}
+
+async fn the_snapshot(control: &Control) -> Result<String, AcceptError> {
     let found = control.servers.view().read(|reader| {
         let mut all = reader.all::<Volume>().filter_map(Result::ok);
         all.find(|(volume, _)| volume.snapshot_of.is_some()).map(|(snapshot, _)| snapshot.id.to_string())
     });
-    let source = VolumeSource::Snapshot { id: found.await?.unwrap_or_default(), gib: Some(MORE_GIB) };
-    Ok(vec![VolumeRequest { source, is_root: false, goes_with_server: true, tag: None, device: None }])
+    Ok(found.await?.unwrap_or_default())
 }
 
 /// Makes the volume, which costs no work.
@@ -165,6 +173,8 @@ async fn make_in(cell: &Cell, pool: Option<&'static str>) {
                 is_void: false,
                 kind: None,
                 sealed: None,
+                is_read_only: None,
+                properties: None,
                 created: now,
                 updated: now,
             };
@@ -201,6 +211,8 @@ pub(super) async fn ask_of(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, ask:
                     Ask::Attach => servers.attach(&cx, &caller(), &server, &new(false)).await.map(drop),
                     Ask::AttachForGood => servers.attach(&cx, &caller(), &server, &new(true)).await.map(drop),
                     Ask::Detach => servers.detach(&cx, &caller(), &server, VOLUME).await,
+                    Ask::CutOff => servers.cut_off(&cx, &caller(), &server, VOLUME).await,
+                    Ask::Revert => servers.revert(&cx, &caller(), VOLUME, &the_snapshot(&control).await?).await,
                     Ask::Extend => servers.extend_volume(&cx, &caller(), VOLUME, MORE_GIB).await,
                     Ask::Snapshot => {
                         let new = NewSnapshot { force: true, ..NewSnapshot::default() };
@@ -269,7 +281,8 @@ pub(super) fn is_so(cell: &Cell, ask: Ask) -> bool {
     let volume = volumes.iter().find(|volume| volume.id.to_string() == VOLUME);
     match ask {
         Ask::Attach | Ask::AttachForGood => attachment.is_some_and(|attachment| attachment.phase == Phase::There),
-        Ask::Detach => volume.is_some() && attachment.is_none(),
+        Ask::Detach | Ask::CutOff => volume.is_some() && attachment.is_none(),
+        Ask::Revert => volume.is_some_and(|volume| volume.node.is_some() && volume.fault.is_none()),
         Ask::Extend => volume.is_some_and(|volume| volume.gib == MORE_GIB),
         Ask::Snapshot => copy.is_some_and(|copy| copy.snapshot_of.is_some()),
         Ask::Clone => copy.is_some_and(|copy| copy.gib == MORE_GIB),

@@ -61,10 +61,20 @@ async fn look(inner: &Inner) -> Result<Look, Status> {
             Err(reason) => drop(silent.insert(node, reason)),
         }
     }
+    let mut pools = BTreeMap::new();
+    for (pool, nodes) in inner.view.read(servers::reach::pools).await.map_err(unavailable)? {
+        let node = nodes.into_iter().find(|node| there.contains_key(node));
+        match pool_stock(inner, &pool, node).await {
+            Ok(volumes) => drop(pools.insert(pool, volumes)),
+            Err(reason) => drop(silent.insert(format!("pool {pool}"), reason)),
+        }
+    }
     let read = inner.view.read(|reader| {
         let accounts = audit::accounts(reader);
         let compared = there.iter().map(|(node, stock)| Ok((node.clone(), audit::compare(reader, node, stock)?)));
-        let nodes = compared.collect::<Result<BTreeMap<_, _>, DecodeError>>();
+        let pools =
+            pools.iter().map(|(pool, there)| Ok((format!("pool {pool}"), audit::compare_pool(reader, pool, there)?)));
+        let nodes = compared.chain(pools).collect::<Result<BTreeMap<_, _>, DecodeError>>();
         Look {
             revision: reader.revision().as_u64(),
             entries: accounts.iter().map(|account| account.entries.len()).sum(),
@@ -117,8 +127,24 @@ fn told(look: Look) -> wire::AuditResponse {
 /// What is on a node; the reason if nobody can tell.
 async fn stock_of(inner: &Inner, node: &str) -> Result<Stock, String> {
     let mut client = inner.agent(node)?.max_decoding_message_size(STOCK_BYTES_MAX);
-    let told = client.take_stock(agent::TakeStockRequest {}).await.map_err(|status| rpc::Error::from(status).reason)?;
+    let told = client
+        .take_stock(agent::TakeStockRequest::default())
+        .await
+        .map_err(|status| rpc::Error::from(status).reason)?;
     stock(told.into_inner()).ok_or_else(|| "its answer makes no sense to this release".to_owned())
+}
+
+/// The volumes in a pool, as a node sees them that reaches it.
+async fn pool_stock(inner: &Inner, pool: &str, node: Option<String>) -> Result<Vec<VolumeId>, String> {
+    let node = node.ok_or("no node that reaches it is there")?;
+    let mut client = inner.agent(&node)?.max_decoding_message_size(STOCK_BYTES_MAX);
+    let told = client.take_stock(agent::TakeStockRequest { pools: vec![pool.to_owned()] }).await;
+    let told = told.map_err(|status| rpc::Error::from(status).reason)?.into_inner().pools.pop();
+    let told = told.ok_or_else(|| format!("the agent of {node} is of a release that does not look into pools"))?;
+    if !told.error.is_empty() {
+        return Err(told.error);
+    }
+    Ok(told.volumes.iter().filter_map(|id| Uuid::from_slice(id).ok()).map(VolumeId::from_uuid).collect())
 }
 
 fn stock(told: agent::TakeStockResponse) -> Option<Stock> {

@@ -103,6 +103,9 @@ fn concerns(inner: &Inner) -> Vec<String> {
     lines.extend(unmet.map(|((node, lost), count)| {
         format!("{node} does not have {lost} any more, and {count} servers there rely on it: they keep running; move or rebuild them")
     }));
+    lines.extend(inner.view.peek(servers::reports::stalled).into_iter().map(|((node, why), waiting)| {
+        format!("{} servers on {node} wait, such as {}: {why}", waiting.len(), waiting[0])
+    }));
     for node in inner.attendance.all() {
         let unknown = inner.attendance.unknown_guests(&node).into_iter();
         lines.extend(unknown.map(|guest| {

@@ -1,7 +1,7 @@
 //! Has a server let go of a volume.
 //!
 //! `Ask` (call): the guest's system is asked, and has some time. If it does not let go, the server keeps the volume and the action
-//! says why. `Free` (store): another server can have it.
+//! says why. With force it is not asked, and has a disk that fails. `Free` (store): another server can have it.
 //!
 //! Nobody can be asked if the node is away. A volume on its disk waits for it. One in a pool, or on the disk of another node, is free after a
 //! while: whoever has it next takes it from the guest, which may still run, and its node is told when it is back.
@@ -49,7 +49,7 @@ impl Step<()> for Ask {
         let attachment = super::attachment(cx).await?.map(|(attachment, _)| attachment);
         let node = attachment.as_ref().map_or(volume.node.as_deref(), |attachment| volume.node_by(attachment));
         let Some(node) = node else { return Ok(Advance::nothing()) };
-        let grace_ms = u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX);
+        let grace_ms = if super::asked(cx)?.force { 0 } else { u32::try_from(GRACE.as_millis()).unwrap_or(u32::MAX) };
         let order = Act::Detach(Detach { volume: bytes(volume.id.as_uuid()), grace_ms, erase: false, turn: 0 });
         let ordered = common::order_about(&self.0, cx, node, super::server(cx)?.as_uuid(), order).await?;
         let is_elsewhere = volume.pool.is_some() || attachment.is_some_and(|attachment| attachment.loan.is_some());

@@ -3,6 +3,7 @@
 
 use identity::Vault;
 use node_spec::ENCRYPTION;
+use node_spec::orders::Level;
 use placement::claim::Manifest;
 use placement::{ClaimError, Node};
 use store::{DecodeError, Reader, Record, Revision, Txn};
@@ -70,6 +71,9 @@ pub(in crate::workflow) fn give(
     if is_encrypted && !node.facts.contains_key(ENCRYPTION) {
         let why = format!("{} cannot have encrypted volumes: its agent is of an earlier release", node.name);
         return Err(Misplaced::Unreached(why));
+    }
+    if volume.is_read_only == Some(true) {
+        reach::understands(reader, &node.name, Level::Volumes).map_err(Misplaced::Unreached)?;
     }
     if let Some(pool) = &volume.pool {
         if let Some(why) = reach::lacking(reader, node, pool) {

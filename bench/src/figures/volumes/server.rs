@@ -1,0 +1,110 @@
+//! A server with a real guest, and what its tenant asks about its volumes.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use base64::Engine;
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::api::{Admin, text};
+use crate::http_client::Connection;
+
+pub(super) const PAUSE: Duration = Duration::from_millis(5);
+pub(super) const SAYS_WITHIN: Duration = Duration::from_secs(300);
+/// The size of volumes.
+const GIB: u64 = 1;
+
+/// A server, as its tenant sees it.
+pub(super) struct Server {
+    connection: Connection,
+    pub(super) id: String,
+}
+
+impl Server {
+    /// One that runs `script`, on `host`.
+    pub(super) async fn start(admin: &mut Admin, host: &str, script: &str) -> anyhow::Result<Server> {
+        let mut body: Value = serde_json::from_slice(&admin.server_in(&json!("none"), "default"))?;
+        body["server"]["config_drive"] = json!(true);
+        body["server"]["flavorRef"] = json!(admin.flavor("m1.tiny").await?);
+        body["server"]["availability_zone"] = json!(format!("nova:{host}"));
+        body["server"]["user_data"] = json!(base64::engine::general_purpose::STANDARD.encode(script));
+        let mut connection = admin.connect().await?;
+        connection.speak("openstack-api-version", http::HeaderValue::from_static("compute 2.67"));
+        let mut server = Server { connection, id: String::new() };
+        server.id = text(&server.ask(Method::POST, "/compute/v2.1/servers", &body).await?, "/server/id")?;
+        let path = format!("/compute/v2.1/servers/{}", server.id);
+        server.becomes(&path, "/server/status", "ACTIVE").await?;
+        Ok(server)
+    }
+
+    pub(super) async fn volume_is(&mut self, volume: &str, status: &str) -> anyhow::Result<()> {
+        self.becomes(&format!("/volume/v3/volumes/{volume}"), "/volume/status", status).await
+    }
+
+    /// The last answer to what it was asked.
+    pub(super) async fn ask(&mut self, method: Method, path: &str, body: &Value) -> anyhow::Result<Value> {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let answer = self.connection.ask(method, path, body.into()).await?;
+        if !answer.status.is_success() {
+            bail!("{path}: {} {}", answer.status, String::from_utf8_lossy(&answer.body));
+        }
+        Ok(answer.json().unwrap_or_default())
+    }
+
+    pub(super) async fn said(&mut self) -> anyhow::Result<String> {
+        let path = format!("/compute/v2.1/servers/{}/action", self.id);
+        text(&self.ask(Method::POST, &path, &json!({ "os-getConsoleOutput": {} })).await?, "/output")
+    }
+
+    pub(super) async fn says(&mut self, what: &str) -> anyhow::Result<String> {
+        let begun = Instant::now();
+        while begun.elapsed() < SAYS_WITHIN {
+            let said = self.said().await?;
+            if said.contains(what) {
+                return Ok(said);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        bail!("the guest never said `{what}`: {}", self.said().await?)
+    }
+
+    pub(super) async fn becomes(&mut self, path: &str, place: &str, status: &str) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        loop {
+            let shown = self.ask(Method::GET, path, &Value::Null).await?;
+            if shown.pointer(place) == Some(&json!(status)) {
+                return Ok(());
+            }
+            if begun.elapsed() > SAYS_WITHIN {
+                bail!("it is not {status}: {shown}");
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    pub(super) async fn volume(&mut self, more: &Value) -> anyhow::Result<String> {
+        let mut body = json!({ "size": GIB });
+        body.as_object_mut().into_iter().for_each(|body| body.extend(more.as_object().cloned().unwrap_or_default()));
+        text(&self.ask(Method::POST, "/volume/v3/volumes", &json!({ "volume": body })).await?, "/volume/id")
+    }
+
+    pub(super) async fn attach(&mut self, volume: &str) -> anyhow::Result<()> {
+        let path = format!("/compute/v2.1/servers/{}/os-volume_attachments", self.id);
+        self.ask(Method::POST, &path, &json!({ "volumeAttachment": { "volumeId": volume } })).await.map(drop)
+    }
+
+    /// Makes a snapshot; the seconds until it is there.
+    pub(super) async fn snapshot(&mut self, volume: &str) -> anyhow::Result<f64> {
+        let begun = Instant::now();
+        let body = json!({ "snapshot": { "volume_id": volume, "force": true } });
+        let snapshot = text(&self.ask(Method::POST, "/volume/v3/snapshots", &body).await?, "/snapshot/id")?;
+        self.becomes(&format!("/volume/v3/snapshots/{snapshot}"), "/snapshot/status", "available").await?;
+        Ok(begun.elapsed().as_secs_f64())
+    }
+
+    pub(super) async fn detach(&mut self, volume: &str) -> anyhow::Result<()> {
+        let path = format!("/compute/v2.1/servers/{}/os-volume_attachments/{volume}", self.id);
+        self.ask(Method::DELETE, &path, &Value::Null).await.map(drop)
+    }
+}
