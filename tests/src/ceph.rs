@@ -80,7 +80,10 @@ impl Ceph {
 
     /// Makes the cluster take no more writes, as if its disks were full, or take them again.
     pub fn fill(&self, is_full: bool) {
-        self.tool("ceph", &["osd", "set-full-ratio", if is_full { "0.00001" } else { "0.95" }]);
+        // It keeps to the highest of them.
+        for (ratio, usual) in [("nearfull", "0.85"), ("backfillfull", "0.9"), ("full", "0.95")] {
+            self.tool("ceph", &["osd", &format!("set-{ratio}-ratio"), if is_full { "0.0001" } else { usual }]);
+        }
     }
 
     /// Makes an image that belongs to nobody, or removes it.

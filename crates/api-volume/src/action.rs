@@ -53,6 +53,10 @@ api::body! {
         "os-reserve" => _reserve: Ignored,
         /// The compute API does that.
         "os-unreserve" => _unreserve: Ignored,
+        /// The compute API does that.
+        "os-initialize_connection" => _connect: Ignored,
+        /// The compute API does that.
+        "os-terminate_connection" => _disconnect: Ignored,
     }
 }
 

@@ -80,12 +80,18 @@ async fn services(
     let scheduler = schedulers
         .iter()
         .map(|listing| service(&cx, "cinder-scheduler", (&listing.who.name, "internal"), None, Some(listing)));
+    // Clients offer backups only where this service is listed. Those who keep images keep them.
+    let keepers = cloud.directory.of(Role::Api);
+    let backup = keepers
+        .iter()
+        .map(|listing| service(&cx, "cinder-backup", (&listing.who.name, "internal"), None, Some(listing)));
     // A host is also found without its storage.
     let is_it = |said: &str, wanted: &str| said == wanted || said.strip_suffix(&format!("@{BACKEND}")) == Some(wanted);
     let wanted = |name: &str, service: &Value| {
         last(&pairs, name).is_none_or(|wanted| service[name].as_str().is_some_and(|said| is_it(said, wanted)))
     };
-    let shown = volume.chain(scheduler).filter(|service| wanted("host", service) && wanted("binary", service));
+    let shown =
+        volume.chain(scheduler).chain(backup).filter(|service| wanted("host", service) && wanted("binary", service));
     Ok(Json(json!({ "services": shown.collect::<Vec<_>>() })))
 }
 

@@ -235,7 +235,10 @@ impl Running {
             )
             .await?;
             run("blockdev-add", json!({"driver": "qcow2", "node-name": node, "file": file_node, "discard": "unmap", "detect-zeroes": "unmap"})).await?;
-            run("blockdev-backup", json!({"job-id": node, "device": disk, "target": node, "sync": "full"})).await?;
+            // In small pieces and few at a time: a write of the guest waits for those that are under way.
+            let pieces = json!({"max-workers": 4, "max-chunk": 1 << 20});
+            let job = json!({"job-id": node, "device": disk, "target": node, "sync": "full", "x-perf": pieces});
+            run("blockdev-backup", job).await?;
             loop {
                 match events.recv().await {
                     Ok(crate::qmp::Event::JobEnded(id, end)) if id == node => {

@@ -131,6 +131,10 @@ pub(crate) async fn update(
 ) -> Result<StatusCode, Fault> {
     common::member(&caller)?;
     if changed.volume != volume {
+        let had = cloud.servers.attachments(&caller, &id).await.map_err(fault::accept)?;
+        if had.iter().all(|had| had.volume.to_string() != volume) {
+            return Err(Fault::not_found(format!("Volume {volume:.64} could not be found.")));
+        }
         return Err(fault::not_yet("exchange a server's volume for another one"));
     }
     let Some(goes) = changed.goes_with_server else { return Ok(StatusCode::ACCEPTED) };

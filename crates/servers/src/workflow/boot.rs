@@ -142,7 +142,7 @@ impl Step<ServerWorkState> for Claim {
         if !state.node.is_empty() {
             state.excluded.push(std::mem::take(&mut state.node));
         }
-        state.last_error = cx.failure.clone().unwrap_or_default();
+        (state.last_error, state.lent) = (cx.failure.clone().unwrap_or_default(), 0);
         Ok(released)
     }
 }
@@ -352,6 +352,9 @@ impl Step<ServerWorkState> for Build {
         let id = common::subject(cx)?;
         if cx.restored && !common::has_guest(&self.0, cx, &state.node).await? {
             return Err(StepError::refused(RESTORED));
+        }
+        if disks::lend_ahead(&self.0, cx, id, &mut state.lent).await? {
+            return Ok(Advance::Again(Txn::new()));
         }
         let password = common::asked(cx)?.admin_password;
         let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;

@@ -40,8 +40,8 @@ pub(super) fn displace(reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>,
     Ok((txn.operations() > 0).then_some(txn))
 }
 
-/// Has other nodes lend those of the server's volumes that are on their disks, and says so in the order to build it.
-pub(super) async fn borrow(context: &Context, cx: &StepCx, id: ServerId, order: &mut Build) -> Result<(), StepError> {
+/// The server's volumes that other nodes lend, each with the number of its attachment.
+async fn borrowed(cx: &StepCx, id: ServerId) -> Result<Vec<(u64, Volume, Attachment)>, StepError> {
     let borrowed = cx.view.read(|reader| {
         let mut borrowed = Vec::new();
         for (attachment, _) in attached(reader, id)?.into_iter().filter(|(attachment, _)| attachment.loan.is_some()) {
@@ -50,7 +50,33 @@ pub(super) async fn borrow(context: &Context, cx: &StepCx, id: ServerId, order: 
         }
         Ok::<_, DecodeError>(borrowed)
     });
-    for (turn, volume, attachment) in borrowed.await?? {
+    Ok(borrowed.await??)
+}
+
+/// Has the next of them lent, but for the first, which [`borrow`] sees to. Returns whether there was one: then the step has to journal
+/// `lent` and run again, since a node takes two orders with one number for the same.
+pub(in crate::workflow) async fn lend_ahead(
+    context: &Context,
+    cx: &StepCx,
+    id: ServerId,
+    lent: &mut u32,
+) -> Result<bool, StepError> {
+    let Some((turn, volume, attachment)) = borrowed(cx, id).await?.into_iter().nth(*lent as usize + 1) else {
+        return Ok(false);
+    };
+    lend::lend(context, cx, (&volume, &attachment), turn).await?;
+    *lent += 1;
+    Ok(true)
+}
+
+/// Has other nodes lend those of the server's volumes that are on their disks, and says so in the order to build it.
+pub(in crate::workflow) async fn borrow(
+    context: &Context,
+    cx: &StepCx,
+    id: ServerId,
+    order: &mut Build,
+) -> Result<(), StepError> {
+    for (turn, volume, attachment) in borrowed(cx, id).await? {
         let lender = lend::lend(context, cx, (&volume, &attachment), turn).await?;
         let named = bytes(volume.id.as_uuid());
         let all = order.spec.iter_mut().flat_map(|spec| &mut spec.volumes);
