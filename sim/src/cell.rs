@@ -37,7 +37,7 @@ use bootstrap::IMAGE_BYTES;
 
 pub use blobs::{BLOBS, ImageDirs};
 pub(crate) use bootstrap::sha256;
-pub use bootstrap::{FLAVOR, IMAGE, INSTANCES, PROJECT, caller};
+pub use bootstrap::{FLAVOR, IMAGE, INSTANCES, LARGER, PROJECT, caller};
 pub(crate) use control::indexes;
 pub use control::{Control, SnapshotError, create_image, tenant};
 pub use layout::{Shape, Size, Who};
@@ -64,6 +64,8 @@ struct Machine {
     nodes: Vec<String>,
     /// Raised when the machine is booted.
     boot: u64,
+    /// Whether the guests that ran are started again then.
+    resumes: bool,
 }
 
 #[derive(Default)]
@@ -156,7 +158,7 @@ impl Cell {
             let follower = Arc::clone(&epochs);
             disk.witness(Arc::new(move |records| follower.lock().follow(records)));
             let nodes = (0..size.nodes).map(|node| format!("n{agent}-{node}")).collect();
-            Machine { disk, epochs, nodes, boot: 1 }
+            Machine { disk, epochs, nodes, boot: 1, resumes: false }
         });
         let (exits, exited) = mpsc::unbounded_channel();
         let first = size.control.players(pki::Role::Api).swap_remove(0);
@@ -401,6 +403,11 @@ impl Cell {
         };
         self.exec.note(&Who::Agent(number).to_string(), "boot", "the machine loses power");
         nodes.iter().for_each(|node| self.machine.boot(node));
+    }
+
+    /// From its next start on, this agent starts the guests again that ran before a boot.
+    pub fn resumes_guests(&self, number: usize) {
+        self.machines.lock()[number].resumes = true;
     }
 
     /// All guests of `nodes` that run power themselves off.

@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod balance;
+mod copies;
 pub(crate) mod elsewhere;
 mod guests;
 mod images;
@@ -83,6 +84,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         leftovers::check,
         acknowledged::check,
         balance::check,
+        copies::check,
         elsewhere::check,
         guests::check,
         images::check,

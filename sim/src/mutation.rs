@@ -12,7 +12,7 @@ use std::ops::Range;
 use planted::Bug;
 
 use crate::run::{self, Scenario};
-use crate::sweep::{self, Script, trial};
+use crate::sweep::{self, Change, Script, trial};
 
 /// The order of tasks in the sweep.
 const SEED: u64 = 1;
@@ -42,14 +42,29 @@ pub fn hunt(bug: Bug) -> Option<Found> {
     };
     let storms =
         |seeds: Range<u64>| Scenario::ALL.into_iter().find_map(|scenario| by_storm(bug, scenario, seeds.clone()));
-    let (first, others) = Script::ALL.split_first()?;
+    if let Some(found) = only_in(bug).and_then(single) {
+        return Some(found);
+    }
+    let all: Vec<Script> = Script::all().collect();
+    let (first, others) = all.split_first()?;
     // What one workflow shows without any harm is found in a moment.
-    let plain = Script::ALL.iter().find_map(|script| by_sweep(bug, *script, std::iter::once(Vec::new())));
+    let plain = all.iter().find_map(|script| by_sweep(bug, *script, std::iter::once(Vec::new())));
     let found = plain.or_else(|| single(*first));
     let found = found.or_else(|| by_sweep(bug, *first, sweep::changed_meanwhile(*first, SEED)));
     let found = found.or_else(|| by_storm(bug, Scenario::LostLog, FEW)).or_else(|| storms(FEW));
     let found = found.or_else(|| by_sweep(bug, *first, sweep::late_returns(*first, SEED)));
     found.or_else(|| others.iter().copied().find_map(single)).or_else(|| storms(MORE))
+}
+
+/// The workflow to begin with, for bugs in code that no other one comes to.
+fn only_in(bug: Bug) -> Option<Script> {
+    let cases = [
+        (Bug::KeepsWhatWasTaken, Change::Live),
+        (Bug::TakesWhatWasKept, Change::Live),
+        (Bug::ResumesUnasked, Change::Fence),
+        (Bug::EvacuatesUnfenced, Change::Unfenced),
+    ];
+    cases.into_iter().find(|(planted, _)| *planted == bug).map(|(_, change)| Script::Change(change))
 }
 
 /// The first plan after which something is wrong, and is not without the bug.

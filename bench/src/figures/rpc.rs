@@ -101,6 +101,8 @@ pub fn order() -> PerformRequest {
     };
     PerformRequest {
         keys: Vec::new(),
+        networks: Vec::new(),
+        ports: Vec::new(),
         work: Some(WorkRef { work: vec![9; 16].into(), epoch: 1, step: 2, floor: 3, created: 4 }),
         guest: vec![7; 16].into(),
         act: Some(perform_request::Act::Build(Build { spec: Some(spec), ..Build::default() })),
@@ -125,7 +127,40 @@ impl AgentService for Echo {
     }
 
     async fn perform(&self, _order: Request<PerformRequest>) -> Result<Response<PerformResponse>, Status> {
-        Ok(Response::new(PerformResponse { state: GuestState::Running.into(), run: self.port.into(), port: 0 }))
+        Ok(Response::new(PerformResponse {
+            state: GuestState::Running.into(),
+            run: self.port.into(),
+            port: 0,
+            reception: None,
+        }))
+    }
+
+    async fn describe_guest(
+        &self,
+        _: Request<proto::agent::v1::DescribeGuestRequest>,
+    ) -> Result<Response<proto::agent::v1::DescribeGuestResponse>, Status> {
+        Err(Status::unimplemented("only orders are measured"))
+    }
+
+    async fn steer_move(
+        &self,
+        _: Request<proto::agent::v1::SteerMoveRequest>,
+    ) -> Result<Response<proto::agent::v1::SteerMoveResponse>, Status> {
+        Err(Status::unimplemented("only orders are measured"))
+    }
+
+    async fn take_guest(
+        &self,
+        _: Request<proto::agent::v1::TakeGuestRequest>,
+    ) -> Result<Response<proto::agent::v1::TakeGuestResponse>, Status> {
+        Err(Status::unimplemented("only orders are measured"))
+    }
+
+    async fn set_password(
+        &self,
+        _: Request<proto::agent::v1::SetPasswordRequest>,
+    ) -> Result<Response<proto::agent::v1::SetPasswordResponse>, Status> {
+        Err(Status::unimplemented("only orders are measured"))
     }
 
     async fn apply_networks(

@@ -44,7 +44,10 @@ impl Core {
 
     /// The log knows the number of the run that the act starts.
     pub(crate) fn raised(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
-        self.advance(guest, out);
+        match &self.phase {
+            Phase::Up { resuming } if resuming.contains(&guest) => self.resume(guest, out),
+            Phase::Up { .. } | Phase::Finding { .. } => self.advance(guest, out),
+        }
     }
 
     /// The log had no room for the beginning: nothing has happened, and a copy of the order that comes when there is room must
@@ -116,6 +119,9 @@ impl Core {
             Stage::Prepare => self.spec(guest).map(Op::Prepare),
             Stage::Run => self.spec(guest).map(|spec| Op::Run(spec, run)),
             Stage::Hold => Some(Op::Pause(guest, doing.holds())),
+            Stage::Suspend => Some(Op::Suspend(guest)),
+            Stage::Remake => self.remaking(guest),
+            Stage::Move => self.moving(guest),
             Stage::Snapshot => doing.image().map(|image| Op::Snapshot(guest, image)),
             Stage::Attach => self.attaching(guest),
             Stage::Grow => self.growing(guest),
@@ -151,12 +157,7 @@ impl Core {
             DriverError::Refused(_) => false,
         };
         if !for_ever && !passing {
-            doing.undoing = Some(reason.clone());
-            if !doing.logs_its_undoing() {
-                return self.undo(guest, out);
-            }
-            doing.stage = Stage::Logging;
-            return self.append(vec![Entry::Undoing { guest, reason }], Then::Undoing(guest), out);
+            return self.give_up(guest, reason, out);
         }
         let tickets = if doing.tries >= TRIES_MAX { std::mem::take(&mut doing.tickets) } else { Vec::new() };
         let told = match &doing.undoing {
@@ -170,6 +171,17 @@ impl Core {
             return self.abandon(guest, out);
         }
         self.wake(when, Timer::Act(guest), out);
+    }
+
+    /// The act cannot be done, and is undone.
+    pub(crate) fn give_up(&mut self, guest: GuestId, reason: String, out: &mut Vec<Effect>) {
+        let Some(doing) = self.doing.get_mut(&guest) else { return };
+        doing.undoing = Some(reason.clone());
+        if !doing.logs_its_undoing() {
+            return self.undo(guest, out);
+        }
+        doing.stage = Stage::Logging;
+        self.append(vec![Entry::Undoing { guest, reason }], Then::Undoing(guest), out);
     }
 
     /// Begins to undo, or goes on with what an earlier process had begun to undo.
@@ -256,7 +268,7 @@ impl Core {
                 let ended = Entry::Ended { work, step, guest, outcome, networks_gone: gone };
                 self.append(vec![ended], Then::Ended(guest), out);
             }
-            Cause::Boot { run, .. } => {
+            Cause::Boot { run } => {
                 let run = *run;
                 let entries = match outcome {
                     // The log has it as running under this number already.
@@ -282,14 +294,12 @@ impl Core {
                 if begun.created < self.state.floor {
                     self.forget();
                 }
-                self.tell(guest, out);
+                self.hand_over(guest, out);
             }
-            Cause::Boot { guest, .. } => {
-                let guest = *guest;
-                self.tell(guest, out);
-                self.resumed(guest, out);
-            }
+            Cause::Boot { .. } => {}
         }
+        self.tell(guest, out);
+        self.resumed(guest, out);
         if let Some((run, cause)) = doing.news {
             self.ended(guest, run, &cause, out);
         }
@@ -368,6 +378,9 @@ impl Core {
                 | Stage::Prepare
                 | Stage::Run
                 | Stage::Hold
+                | Stage::Suspend
+                | Stage::Remake
+                | Stage::Move
                 | Stage::Look
                 | Stage::Snapshot
                 | Stage::Attach
@@ -387,9 +400,10 @@ impl Core {
 
     /// A guest that a boot had stopped runs again, or will not.
     fn resumed(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
-        if let Phase::Up { resuming } = &mut self.phase {
-            resuming.remove(&guest);
+        if let Phase::Up { resuming } = &mut self.phase
+            && resuming.remove(&guest)
+        {
+            self.boot_is_over(out);
         }
-        self.boot_is_over(out);
     }
 }

@@ -133,6 +133,7 @@ impl Core {
     }
 
     fn begin(&mut self, order: Order, tickets: Vec<Ticket>, out: &mut Vec<Effect>) {
+        let order = self.resolved(order);
         match self.decide(&order) {
             Decision::Now(outcome) => {
                 let answer = outcome.answer();
@@ -169,7 +170,8 @@ impl Core {
 
     /// What an order comes to, as far as it can be said without the driver.
     fn decide(&mut self, order: &Order) -> Decision {
-        if let Some(decision) = self.decide_volumes(order).or_else(|| self.decide_cards(order)) {
+        let decided = self.decide_moves(order).or_else(|| self.decide_volumes(order));
+        if let Some(decision) = decided.or_else(|| self.decide_cards(order)) {
             return decision;
         }
         let guest = self.state.guests.get(&order.guest);
@@ -178,11 +180,13 @@ impl Core {
         let refused = |reason: &str| Decision::Now(Outcome::Refused { reason: reason.into(), left: life });
         match (&order.act, life) {
             (Act::Build(spec), life) => {
+                // The ports of a guest that is arriving come when it is taken: until then they are those of its source.
+                let nics = if spec.arrival().is_some() { &[] } else { spec.nics.as_slice() };
                 if let Some(reason) = self.taken(order).filter(|_| !life.is_up()) {
                     refused(&reason)
                 } else if spec.id != order.guest {
                     refused("the order names one guest and describes another")
-                } else if let Some(reason) = self.misdescribed(order, &spec.nics) {
+                } else if let Some(reason) = self.misdescribed(order, nics) {
                     refused(&reason)
                 } else if life.is_up() {
                     Decision::Act(run)
@@ -199,17 +203,25 @@ impl Core {
                 | Act::Unpause
                 | Act::Snapshot(_)
                 | Act::Attach(_)
+                | Act::Refit(_)
+                | Act::Suspend
                 | Act::Plug(_),
                 Life::Absent,
             ) => refused("this node has no such guest"),
+            (Act::Refit(refit), _) => match self.misdescribed(order, &refit.spec.nics) {
+                _ if refit.spec.id != order.guest => refused("the order names one guest and describes another"),
+                Some(reason) => refused(&reason),
+                None if refit.starts => Decision::Act(self.state.next_run()),
+                None => Decision::Act(run),
+            },
             (Act::Start, Life::Running | Life::Paused) => done(life),
             (Act::Start, Life::Stopped) | (Act::Reboot(_), Life::Stopped | Life::Running | Life::Paused) => {
                 Decision::Act(self.state.next_run())
             }
             (Act::Stop(_), Life::Stopped) => done(Life::Stopped),
             (Act::Pause, Life::Paused) | (Act::Unpause, Life::Running) => done(life),
-            (Act::Pause | Act::Unpause, Life::Stopped) => refused("the guest does not run"),
-            (Act::Stop(_), Life::Running | Life::Paused)
+            (Act::Pause | Act::Unpause | Act::Suspend, Life::Stopped) => refused("the guest does not run"),
+            (Act::Stop(_) | Act::Suspend, Life::Running | Life::Paused)
             | (Act::Pause, Life::Running)
             | (Act::Unpause, Life::Paused)
             | (Act::Snapshot(_) | Act::Attach(_) | Act::Plug(_), Life::Stopped | Life::Running | Life::Paused)
@@ -219,6 +231,7 @@ impl Core {
                 | Act::Unplug { .. }
                 | Act::Copy { .. }
                 | Act::Upload { .. }
+                | Act::Move(_)
                 | Act::Lend(_),
                 _,
             ) => Decision::Act(run),

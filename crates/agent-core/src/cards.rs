@@ -40,6 +40,9 @@ pub(crate) fn gone_with(act: &Act, done: bool) -> Option<PortId> {
         | Act::Copy { .. }
         | Act::Upload { .. }
         | Act::Lend(_)
+        | Act::Refit(_)
+        | Act::Suspend
+        | Act::Move(_)
         | Act::Erase { .. } => None,
     }
 }
@@ -70,6 +73,9 @@ impl Core {
             }
             Act::Plug(_)
             | Act::Unplug { .. }
+            | Act::Refit(_)
+            | Act::Suspend
+            | Act::Move(_)
             | Act::Build(_)
             | Act::Destroy { .. }
             | Act::Start

@@ -218,6 +218,9 @@ fn put_begun(begun: &Begun) -> stored::Begun {
             })
         }
         Act::Lend(loan) => To::Lend(loan.into()),
+        Act::Refit(refit) => To::Refit((&**refit).into()),
+        Act::Suspend => To::Suspend(stored::Unit {}),
+        Act::Move(step) => To::Move(step.into()),
         Act::Plug(nic) => To::Plug((&**nic).into()),
         Act::Unplug { port, network, grace } => To::Unplug(stored::Unplug {
             port: put_id(port.as_uuid()),
@@ -298,6 +301,9 @@ fn take_begun(begun: stored::Begun) -> Result<Begun> {
             unmade: upload.unmade.map(TryInto::try_into).transpose()?.map(Arc::new),
         },
         From::Lend(loan) => Act::Lend(loan.into()),
+        From::Refit(refit) => Act::Refit(Arc::new(refit.try_into()?)),
+        From::Suspend(stored::Unit {}) => Act::Suspend,
+        From::Move(step) => Act::Move(step.try_into()?),
         From::Plug(nic) => Act::Plug(Arc::new(nic.try_into()?)),
         From::Unplug(unplug) => Act::Unplug {
             port: PortId::from_uuid(take_id(&unplug.port)?),

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use driver::{
-    Data, DriverError, Found, GuestId, GuestSpec, ImageFormat, Loan, NetworkId, NetworkState, Nic, Observed, PortId,
-    Run, StopCause, Volume, VolumeId,
+    Data, Departure, DiskChange, DriverError, Found, GuestId, GuestSpec, ImageFormat, Loan, NetworkId, NetworkState,
+    Nic, Observed, PortId, Power, Run, StopCause, Volume, VolumeId,
 };
 use world::Mono;
 
@@ -61,6 +61,8 @@ pub enum Input {
     Reported(GuestId, Run),
     /// A coordinator of this generation of the cell is there.
     Served(Generation),
+    /// A coordinator says which guests of this node belong to servers that are elsewhere now.
+    Seated(BTreeSet<GuestId>),
     /// The moment asked for by [`Effect::WakeAt`] has come.
     Tick,
 }
@@ -80,6 +82,18 @@ pub enum Op {
     Stop(GuestId, Option<std::time::Duration>),
     /// `Driver::ensure_paused`.
     Pause(GuestId, bool),
+    /// `Driver::ensure_suspended`.
+    Suspend(GuestId),
+    /// `Driver::ensure_remade`.
+    Remake(Arc<GuestSpec>, DiskChange),
+    /// `Driver::ensure_confirmed`.
+    Confirm(GuestId),
+    /// `Driver::ensure_sent`.
+    Send(Arc<GuestSpec>, Box<Departure>),
+    /// `Driver::ensure_staying`.
+    Stay(GuestId, Power),
+    /// `Driver::ensure_taken`.
+    Take(Arc<GuestSpec>, Power),
     /// `Driver::ensure_absent`.
     Absent(GuestId),
     /// `Driver::export_disk`, then the upload of what it wrote as the content of the image.
@@ -123,6 +137,8 @@ pub enum Effect {
     ReplyNetworks(Ticket, Result<Vec<PortId>, Refusal>),
     /// Tell the cell, again until it has taken note ([`Input::Reported`]). Replaces what is still to be told of the guest.
     Report(Note),
+    /// Tell the destination of a guest that it has left, until that has answered or [`Core::has_left`] says so no more.
+    HandOver(GuestId, Box<Departure>),
     /// The guests that were there at the start are seen to: the node may attend.
     Ready,
     /// Feed [`Input::Tick`] at this moment.
@@ -169,6 +185,10 @@ pub struct Core {
     pub(crate) boot: String,
     /// Whether guests that ran are started again after the machine was booted.
     pub(crate) resume_after_boot: bool,
+    /// Guests that must not be started after the boot; nothing: no coordinator has said it yet.
+    pub(crate) elsewhere: Option<BTreeSet<GuestId>>,
+    /// Guests whose start waits for that.
+    pub(crate) unseated: BTreeSet<GuestId>,
     pub(crate) state: State,
     pub(crate) phase: Phase,
     pub(crate) doing: BTreeMap<GuestId, Doing>,
@@ -210,6 +230,8 @@ impl Core {
             now,
             boot: boot.to_owned(),
             resume_after_boot,
+            elsewhere: None,
+            unseated: BTreeSet::new(),
             state,
             phase: Phase::Finding { tries: 0, early: Vec::new() },
             doing: BTreeMap::new(),
@@ -266,6 +288,7 @@ impl Core {
             Input::Found(result) => self.found(result, out),
             Input::Reported(guest, run) => self.reported(guest, run, out),
             Input::Served(generation) => self.serve(generation, out),
+            Input::Seated(elsewhere) => self.seated(elsewhere, out),
             Input::Tick => self.tick(out),
         }
     }
@@ -289,6 +312,11 @@ impl Core {
     /// What the log says; for rewriting it and for tests.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// What a guest of this node is.
+    pub fn described(&self, guest: GuestId) -> Option<Arc<GuestSpec>> {
+        self.spec(guest)
     }
 
     /// What is known of other nodes: to be kept for the next boot.

@@ -5,6 +5,10 @@
 //!   reboot         Logging ▶ Halt     ▶ Networks ▶ Prepare ▶ Run ▶ Recording
 //!   stop           Logging ▶ Halt     ▶ Recording        where it failed: Look ▶ Recording
 //!   pause, unpause Logging ▶ Hold     ▶ Recording        where it failed: Look ▶ Recording
+//!   refit          Logging ▶ Halt ▶ Remake ▶ Networks ▶ Prepare ▶ Run, if it starts ▶ Recording
+//!   suspend        Logging ▶ Suspend  ▶ Recording        where it failed: Look ▶ Recording
+//!   send           Logging ▶ Move     ▶ Recording        undo: Move ▶ Look ▶ Recording
+//!   take           Logging ▶ Networks ▶ Move ▶ Look ▶ Recording          keep, confirm: the same without Networks
 //!   snapshot       Logging ▶ Snapshot ▶ Recording
 //!   attach         Logging ▶ Attach   ▶ Recording
 //!   grow           Logging ▶ Grow     ▶ Recording
@@ -24,7 +28,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use driver::{GuestId, GuestSpec, NetworkId, Nic, PortId, Run, StopCause};
+use driver::{GuestSpec, Move, NetworkId, Nic, PortId, Run, StopCause};
 
 use crate::core::{Then, Ticket};
 use crate::entry::{Begun, Entry};
@@ -39,6 +43,11 @@ pub(crate) enum Stage {
     Prepare,
     Run,
     Hold,
+    Suspend,
+    /// The disk is changed for what the guest is to be.
+    Remake,
+    /// The guest is sent, taken or kept.
+    Move,
     /// What failed may have been done all the same: how the guest stands is looked at.
     Look,
     Snapshot,
@@ -68,7 +77,7 @@ pub(crate) enum Cause {
     /// An order, which the log knows.
     Order(Begun),
     /// The machine was booted: the guest is to run as before.
-    Boot { guest: GuestId, run: Run },
+    Boot { run: Run },
 }
 
 /// An act under way.
@@ -103,8 +112,8 @@ impl Doing {
         Doing::of(Cause::Order(begun), tickets)
     }
 
-    pub(crate) fn after_boot(guest: GuestId, run: Run) -> Doing {
-        Doing::of(Cause::Boot { guest, run }, Vec::new())
+    pub(crate) fn after_boot(run: Run) -> Doing {
+        Doing::of(Cause::Boot { run }, Vec::new())
     }
 
     fn of(cause: Cause, tickets: Vec<Ticket>) -> Doing {
@@ -175,7 +184,10 @@ impl Doing {
             Cause::Boot { .. } => Stage::Networks,
             Cause::Order(begun) => match &begun.act {
                 Act::Build(_) | Act::Start => Stage::Networks,
-                Act::Reboot(_) | Act::Stop(_) => Stage::Halt,
+                Act::Reboot(_) | Act::Stop(_) | Act::Refit(_) => Stage::Halt,
+                Act::Suspend => Stage::Suspend,
+                Act::Move(Move::Take { .. }) => Stage::Networks,
+                Act::Move(_) => Stage::Move,
                 Act::Pause | Act::Unpause => Stage::Hold,
                 Act::Snapshot(_) => Stage::Snapshot,
                 Act::Attach(_) => Stage::Attach,
@@ -199,13 +211,23 @@ impl Doing {
         };
         match self.stage {
             Stage::Logging => self.first(),
+            Stage::Halt if matches!(self.act(), Some(Act::Refit(_))) && self.undoing.is_none() => Stage::Remake,
             Stage::Halt if starts && self.undoing.is_none() => Stage::Networks,
+            Stage::Remake => Stage::Networks,
+            Stage::Networks if matches!(self.act(), Some(Act::Move(_))) => Stage::Move,
+            // The guest is held until its end is in the log: nothing comes in between.
+            Stage::Move if matches!(self.act(), Some(Act::Move(Move::Send(_)))) && self.undoing.is_none() => {
+                Stage::Recording
+            }
+            Stage::Move => Stage::Look,
             Stage::Networks if matches!(self.act(), Some(Act::Plug(_))) => Stage::Plug,
             Stage::Networks => Stage::Prepare,
-            Stage::Prepare => Stage::Run,
+            Stage::Prepare if starts => Stage::Run,
             Stage::Absent | Stage::Detach => Stage::Erase,
             Stage::Erase | Stage::Card => Stage::Unplug,
             Stage::Halt
+            | Stage::Prepare
+            | Stage::Suspend
             | Stage::Run
             | Stage::Hold
             | Stage::Look
@@ -226,8 +248,9 @@ impl Doing {
             Cause::Boot { .. } => Stage::Halt,
             Cause::Order(begun) => match &begun.act {
                 Act::Build(_) => Stage::Absent,
-                Act::Start | Act::Reboot(_) => Stage::Halt,
-                Act::Stop(_) | Act::Pause | Act::Unpause => Stage::Look,
+                Act::Start | Act::Reboot(_) | Act::Refit(_) => Stage::Halt,
+                Act::Stop(_) | Act::Pause | Act::Unpause | Act::Suspend => Stage::Look,
+                Act::Move(_) => Stage::Move,
                 Act::Attach(_) => Stage::Detach,
                 Act::Plug(_) => Stage::Card,
                 Act::Copy { .. } => Stage::Erase,
@@ -248,7 +271,10 @@ impl Doing {
     pub(crate) fn logs_its_undoing(&self) -> bool {
         match &self.cause {
             Cause::Order(_) => {
-                matches!(self.undo(), Stage::Absent | Stage::Halt | Stage::Detach | Stage::Card | Stage::Erase)
+                matches!(
+                    self.undo(),
+                    Stage::Absent | Stage::Halt | Stage::Detach | Stage::Card | Stage::Erase | Stage::Move
+                )
             }
             Cause::Boot { .. } => false,
         }
@@ -262,6 +288,9 @@ impl Doing {
                 Act::Pause => Some(Life::Paused),
                 Act::Unpause => Some(Life::Running),
                 Act::Build(_)
+                | Act::Refit(_)
+                | Act::Suspend
+                | Act::Move(_)
                 | Act::Start
                 | Act::Reboot(_)
                 | Act::Snapshot(_)
@@ -332,6 +361,7 @@ impl Doing {
             Cause::Order(Begun { act: Act::Stop(grace) | Act::Reboot(grace), .. }) => *grace,
             Cause::Order(Begun { act: Act::Detach { grace, erase: false, .. }, .. }) => *grace,
             Cause::Order(Begun { act: Act::Unplug { grace, .. }, .. }) => *grace,
+            Cause::Order(Begun { act: Act::Refit(refit), .. }) => refit.grace,
             Cause::Order(_) | Cause::Boot { .. } => None,
         }
     }
@@ -365,8 +395,10 @@ impl Doing {
             (Cause::Order(begun), Some(reason)) => {
                 let left = match &begun.act {
                     Act::Build(_) => Life::Absent,
-                    Act::Start | Act::Reboot(_) => Life::Stopped,
-                    Act::Stop(_) | Act::Pause | Act::Unpause => self.seen.unwrap_or(stood),
+                    Act::Start | Act::Reboot(_) | Act::Refit(_) => Life::Stopped,
+                    Act::Stop(_) | Act::Pause | Act::Unpause | Act::Suspend | Act::Move(_) => {
+                        self.seen.unwrap_or(stood)
+                    }
                     Act::Snapshot(_)
                     | Act::Attach(_)
                     | Act::Detach { .. }
@@ -382,9 +414,12 @@ impl Doing {
                 Outcome::Refused { reason: reason.clone(), left }
             }
             (Cause::Order(begun), None) => reached(match &begun.act {
-                Act::Build(_) if stood == Life::Paused => Life::Paused,
+                Act::Build(spec) if stood == Life::Paused || spec.arrival().is_some() => Life::Paused,
+                Act::Refit(refit) if refit.starts => Life::Running,
+                Act::Move(Move::Send(_)) if stood.is_up() => Life::Paused,
+                Act::Move(_) => self.seen.unwrap_or(stood),
                 Act::Build(_) | Act::Start | Act::Reboot(_) | Act::Unpause => Life::Running,
-                Act::Stop(_) => Life::Stopped,
+                Act::Stop(_) | Act::Suspend | Act::Refit(_) => Life::Stopped,
                 Act::Pause => Life::Paused,
                 Act::Snapshot(_)
                 | Act::Attach(_)

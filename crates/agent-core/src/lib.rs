@@ -18,10 +18,12 @@
 //!   before it give up at its next boundary.
 //! - A guest's description in the log says which volumes it has, from before it is given one until after it has let go; so no two
 //!   guests ever have one volume.
+//! - It also says whether the guest may run here: not while it is arriving, nor after it has left. After a boot of the machine nothing is
+//!   started until a coordinator has said which guests are elsewhere now.
 //! - Networks are told in parts (the network, each port, the members of groups) and made whole, one call at a time each;
 //!   acts wait until theirs are as new as they need.
 //!
-//! Deliberately absent: I/O, clocks, tasks, wire types, and any notion of more than one node.
+//! Deliberately absent: I/O, clocks, tasks, and wire types.
 
 mod across;
 mod act;
@@ -33,6 +35,7 @@ mod core;
 mod described;
 mod doing;
 mod entry;
+mod moves;
 mod nets;
 mod news;
 mod order;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::{
-    Data, GuestId, GuestSpec, ImageFormat, Loan, NetworkId, NetworkSpec, Nic, PortId, PortState, Run, Volume, VolumeId,
+    Data, GuestId, GuestSpec, ImageFormat, Loan, Move, NetworkId, NetworkSpec, Nic, PortId, PortState, Refit, Run,
+    Volume, VolumeId,
 };
 
 use node_spec::Revised;
@@ -27,10 +28,17 @@ pub struct Epoch(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
 
+const GENERATION_SHIFT: u32 = 40;
+
 impl Generation {
+    /// The lowest number that is made in it.
+    pub(crate) fn first(self) -> u64 {
+        self.0 << GENERATION_SHIFT
+    }
+
     /// The one in which `number`, an epoch or a revision, was made.
     pub fn of(number: u64) -> Generation {
-        Generation(number >> 40)
+        Generation(number >> GENERATION_SHIFT)
     }
 }
 
@@ -142,6 +150,12 @@ pub enum Act {
     },
     /// Lend the volume that the order is about to a guest of another node, or do so no more.
     Lend(Loan),
+    /// Stop it, make it another, and perhaps start it.
+    Refit(Arc<Refit>),
+    /// Keep its memory on the disk, and stop it.
+    Suspend,
+    /// A step of a move.
+    Move(Move),
 }
 
 impl Act {
@@ -149,7 +163,10 @@ impl Act {
     pub(crate) fn starts(&self) -> bool {
         match self {
             Act::Build(_) | Act::Start | Act::Reboot(_) => true,
+            Act::Refit(refit) => refit.starts,
             Act::Destroy { .. }
+            | Act::Suspend
+            | Act::Move(_)
             | Act::Stop(_)
             | Act::Pause
             | Act::Unpause
@@ -171,6 +188,9 @@ impl Act {
         match self {
             Act::Destroy { .. } | Act::Erase { .. } => true,
             Act::Build(_)
+            | Act::Refit(_)
+            | Act::Suspend
+            | Act::Move(_)
             | Act::Start
             | Act::Reboot(_)
             | Act::Stop(_)
@@ -195,7 +215,10 @@ impl Act {
             Act::Detach { grace, erase, .. } => *erase || grace.is_none(),
             Act::Unplug { grace, .. } => grace.is_none(),
             Act::Lend(loan) => loan.key.is_none(),
+            Act::Move(step) => !matches!(step, Move::Send(_)),
             Act::Build(_)
+            | Act::Refit(_)
+            | Act::Suspend
             | Act::Start
             | Act::Reboot(_)
             | Act::Stop(_)
@@ -216,6 +239,9 @@ impl Act {
             Act::Attach(_) | Act::Detach { .. } | Act::Grow { .. } | Act::Plug(_) | Act::Unplug { .. } => true,
             Act::Copy { .. } | Act::Upload { .. } | Act::Lend(_) => true,
             Act::Build(_)
+            | Act::Refit(_)
+            | Act::Suspend
+            | Act::Move(_)
             | Act::Destroy { .. }
             | Act::Start
             | Act::Stop(_)

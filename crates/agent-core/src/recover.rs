@@ -2,11 +2,12 @@
 //!
 //! Guests that run are adopted. An act that had begun goes on where it can, and is undone where it cannot: by the same
 //! stages as ever. A guest that should run and does not is told of, or started again if the machine itself was booted
-//! and the guest is to come back. What the log does not know is kept, and shown.
+//! and the guest is to come back. After a boot nothing is started until a coordinator has said which guests are elsewhere by now: the
+//! node may have been fenced. What the log does not know is kept, and shown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use driver::{DriverError, Found, GuestId, Observed, Run, StopCause};
+use driver::{DriverError, Found, GuestId, Observed, Run, Stand, StopCause};
 use planted::Bug;
 
 use crate::act::pause;
@@ -15,6 +16,7 @@ use crate::doing::{Doing, Stage};
 use crate::entry::{Begun, Entry};
 
 const BOOTED: &str = "the machine that it ran on was restarted";
+const ELSEWHERE: &str = "its server has started on another node meanwhile";
 const AWAY: &str = "it ended while the agent of its node was away";
 
 impl Core {
@@ -46,6 +48,7 @@ impl Core {
         }
         for guest in self.state.guests.keys().copied().collect::<Vec<_>>() {
             self.adopt(guest, found.get(&guest).copied(), out);
+            self.hand_over(guest, out);
         }
         for begun in self.state.unfinished.values().cloned().collect::<Vec<_>>() {
             self.roll_forward(begun, &found, out);
@@ -54,6 +57,30 @@ impl Core {
         out.push(Effect::Ready);
         for input in early {
             self.on(self.now, input, out);
+        }
+    }
+
+    /// A coordinator has said which guests are elsewhere.
+    pub(crate) fn seated(&mut self, elsewhere: BTreeSet<GuestId>, out: &mut Vec<Effect>) {
+        self.elsewhere.get_or_insert(elsewhere);
+        for guest in std::mem::take(&mut self.unseated) {
+            self.resume(guest, out);
+        }
+    }
+
+    /// Starts a guest that a boot has stopped, as soon as it is known to be this node's.
+    pub(crate) fn resume(&mut self, guest: GuestId, out: &mut Vec<Effect>) {
+        match &self.elsewhere {
+            _ if planted::is(Bug::ResumesUnasked) => self.advance(guest, out),
+            None => drop(self.unseated.insert(guest)),
+            Some(elsewhere) if elsewhere.contains(&guest) => self.give_up(guest, ELSEWHERE.to_owned(), out),
+            Some(_) => self.advance(guest, out),
+        }
+    }
+
+    fn will_resume(&mut self, guest: GuestId) {
+        if let Phase::Up { resuming } = &mut self.phase {
+            resuming.insert(guest);
         }
     }
 
@@ -79,12 +106,10 @@ impl Core {
         if !guest.life.is_up() {
             return self.tell(id, out);
         }
-        if booted && self.resume_after_boot {
+        if booted && self.resume_after_boot && guest.spec.stand == Stand::Here {
             let run = self.state.next_run();
-            if let Phase::Up { resuming } = &mut self.phase {
-                resuming.insert(id);
-            }
-            self.doing.insert(id, Doing::after_boot(id, run));
+            self.will_resume(id);
+            self.doing.insert(id, Doing::after_boot(run));
             self.append(vec![Entry::RunRaised { guest: id, run }], Then::Raised(id), out);
         } else if !planted::is(Bug::SilentAboutEnds) {
             self.append(vec![Entry::RunEnded { guest: id, run, cause: cause.to_owned() }], Then::News(id), out);
@@ -120,6 +145,9 @@ impl Core {
         doing.halt_first = life.is_up();
         let run = if planted::is(Bug::StartsUnderTheOldNumber) { begun.run } else { self.state.next_run() };
         doing.raise(run);
+        if self.booted() {
+            self.will_resume(guest);
+        }
         self.doing.insert(guest, doing);
         self.append(vec![Entry::RunRaised { guest, run }], Then::Raised(guest), out);
     }

@@ -8,7 +8,7 @@ use driver::{GuestId, GuestSpec, NetworkId, Nic, PortState, Run};
 use crate::described::Described;
 use crate::entry::{Begun, Entry};
 use crate::order::{Act, Epoch, Generation, Life, Outcome, Step, WorkId};
-use crate::{cards, volumes};
+use crate::{cards, moves, volumes};
 use node_spec::Revised;
 
 /// A guest of this node.
@@ -174,6 +174,16 @@ impl State {
                     guest.run = begun.run;
                 }
             }
+            Act::Refit(refit) => {
+                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+                    (guest.spec, guest.run) = (moves::refitted(&guest.spec, &refit.spec), begun.run);
+                }
+            }
+            Act::Move(step) => {
+                if let Some(guest) = self.guests.get_mut(&begun.guest) {
+                    moves::begun(&mut guest.spec, step);
+                }
+            }
             Act::Attach(volume) => {
                 if let Some(guest) = self.guests.get_mut(&begun.guest) {
                     volumes::comes(&mut guest.spec, volume);
@@ -185,6 +195,7 @@ impl State {
                 }
             }
             Act::Unplug { .. }
+            | Act::Suspend
             | Act::Destroy { .. }
             | Act::Stop(_)
             | Act::Pause
@@ -222,6 +233,9 @@ impl State {
             if let Some(begun) = &begun {
                 let done = matches!(outcome, Outcome::Done(_));
                 volumes::settle(&mut guest.spec, &begun.act, done);
+                if done {
+                    moves::done(&mut guest.spec, &begun.act);
+                }
                 let gone = cards::gone_with(&begun.act, done).and_then(|port| cards::goes(&mut guest.spec, port));
                 if let Some(nic) = gone {
                     self.described.card_gone(&nic);

@@ -38,7 +38,11 @@ pub(crate) fn comes(spec: &mut Arc<GuestSpec>, volume: &Volume) {
 /// `act` has ended, and the guest is still there. `done`: it has succeeded, else it was undone.
 pub(crate) fn settle(spec: &mut Arc<GuestSpec>, act: &Act, done: bool) {
     match act {
-        Act::Build(_) | Act::Start | Act::Reboot(_) if done => {
+        // Of a guest that is arriving only those are made whose data comes with it.
+        Act::Build(built) if done && let Some(arrival) = built.arrival() => {
+            arrival.volumes.iter().for_each(|id| change(spec, *id, |volume| volume.fresh = false));
+        }
+        Act::Build(_) | Act::Start | Act::Reboot(_) | Act::Refit(_) if done => {
             if spec.volumes.iter().any(|volume| volume.fresh) {
                 Arc::make_mut(spec).volumes.iter_mut().for_each(|volume| volume.fresh = false);
             }
@@ -62,6 +66,9 @@ pub(crate) fn settle(spec: &mut Arc<GuestSpec>, act: &Act, done: bool) {
         | Act::Copy { .. }
         | Act::Upload { .. }
         | Act::Lend(_)
+        | Act::Refit(_)
+        | Act::Suspend
+        | Act::Move(_)
         | Act::Erase { .. } => {}
     }
 }
@@ -93,6 +100,9 @@ fn claimed(guest: GuestId, act: &Act) -> Vec<VolumeId> {
         Act::Copy { from, to } => vec![from.volume, to.id],
         Act::Lend(loan) => loan.key.iter().map(|_| named_by(guest)).collect(),
         Act::Detach { erase: false, .. }
+        | Act::Refit(_)
+        | Act::Suspend
+        | Act::Move(_)
         | Act::Start
         | Act::Stop(_)
         | Act::Reboot(_)
@@ -143,6 +153,9 @@ impl Core {
             }
             Act::Erase { .. } => known.map(|_| refused("the order is about a volume and names a guest".into())),
             Act::Detach { erase: true, .. }
+            | Act::Refit(_)
+            | Act::Suspend
+            | Act::Move(_)
             | Act::Build(_)
             | Act::Destroy { .. }
             | Act::Start
@@ -263,6 +276,9 @@ impl Core {
             | Act::Unplug { .. }
             | Act::Upload { .. }
             | Act::Lend(_)
+            | Act::Refit(_)
+            | Act::Suspend
+            | Act::Move(_)
             | Act::Grow { .. } => BTreeSet::new(),
         }
     }

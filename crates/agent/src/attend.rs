@@ -149,6 +149,7 @@ impl Node {
                 continue;
             }
             *pauses = Pauses::new();
+            self.feed(Input::Seated(welcome.elsewhere.iter().filter_map(|guest| wire::guest(guest).ok()).collect()));
             tracing::info!(node = self.name(), coordinator = welcome.coordinator, "attending");
         }
         Ok(())

@@ -18,6 +18,7 @@
 mod attend;
 mod blobs;
 mod files;
+mod hand_over;
 mod journal;
 mod neighbours;
 mod node;

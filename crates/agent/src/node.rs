@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use agent_core::{Answer, Core, Descriptions, Effect, Entry, Input, Note, Order, Others, Refusal, Ticket};
-use driver::{Driver, GuestId, NetworkId, PortId, Posted, Posting, Run, StopCause, Watcher};
+use driver::{Driver, GuestId, GuestSpec, NetworkId, PortId, Posted, Posting, Run, StopCause, Watcher};
 use names::Directory;
 use parking_lot::Mutex;
 use proto::agent::v1::KnownNetworks;
@@ -20,7 +20,7 @@ use crate::blobs::Blobs;
 use crate::files::Files;
 use crate::journal::Journal;
 use crate::offer::{Offer, Own};
-use crate::ops;
+use crate::{hand_over, ops};
 
 /// What a node is made of.
 pub struct Config {
@@ -168,6 +168,18 @@ impl Node {
         self.inner.lock().core.elsewhere(network, port)
     }
 
+    pub(crate) fn described(&self, guest: GuestId) -> Option<Arc<GuestSpec>> {
+        self.inner.lock().core.described(guest)
+    }
+
+    pub(crate) fn order_to_take(&self, guest: GuestId, key: &str) -> Option<Order> {
+        self.inner.lock().core.order_to_take(guest, key)
+    }
+
+    pub(crate) fn has_left(&self, guest: GuestId, seat: u64) -> bool {
+        self.inner.lock().core.has_left(guest, seat)
+    }
+
     /// What is known of other nodes.
     pub(crate) fn others(&self) -> Others {
         self.inner.lock().core.others()
@@ -245,6 +257,9 @@ impl Node {
                     }
                 }
                 Effect::Report(note) => self.outbox.put(note),
+                Effect::HandOver(guest, departure) => {
+                    self.world.spawn("agent hand over", hand_over::tell(Arc::clone(self), guest, departure));
+                }
                 Effect::Ready => {
                     self.ready.close();
                     self.attend();

@@ -12,11 +12,16 @@ use crate::node::Node;
 pub(crate) fn guest_of(op: &Op) -> Option<GuestId> {
     match op {
         Op::Network(_) | Op::NoNetwork(_) => None,
-        Op::Prepare(spec) | Op::Run(spec, _) => Some(spec.id),
+        Op::Prepare(spec) | Op::Run(spec, _) | Op::Remake(spec, _) | Op::Send(spec, _) | Op::Take(spec, _) => {
+            Some(spec.id)
+        }
         Op::Attach(spec, _) => Some(spec.id),
         Op::Plug(spec, _) => Some(spec.id),
         Op::Stop(guest, _)
         | Op::Pause(guest, _)
+        | Op::Suspend(guest)
+        | Op::Confirm(guest)
+        | Op::Stay(guest, _)
         | Op::Absent(guest)
         | Op::Snapshot(guest, _)
         | Op::Detach(guest, ..)
@@ -39,6 +44,12 @@ fn name(op: &Op) -> &'static str {
         Op::Run(..) => "driver.run",
         Op::Stop(..) => "driver.stop",
         Op::Pause(..) => "driver.pause",
+        Op::Suspend(_) => "driver.suspend",
+        Op::Remake(..) => "driver.remake",
+        Op::Confirm(_) => "driver.confirm",
+        Op::Send(..) => "driver.send",
+        Op::Stay(..) => "driver.stay",
+        Op::Take(..) => "driver.take",
         Op::Absent(_) => "driver.absent",
         Op::Snapshot(..) => "driver.snapshot",
         Op::Attach(..) => "driver.attach",
@@ -82,6 +93,12 @@ async fn act(node: &Node, cx: Option<&Cx>, op: Op) -> Result<(), DriverError> {
         Op::Run(spec, run) => driver.ensure_running(&spec, run).await,
         Op::Stop(guest, grace) => driver.ensure_stopped(guest, grace).await,
         Op::Pause(guest, paused) => driver.ensure_paused(guest, paused).await,
+        Op::Suspend(guest) => driver.ensure_suspended(guest).await,
+        Op::Remake(spec, disk) => driver.ensure_remade(&spec, &disk, &node.blobs.within(cx)).await,
+        Op::Confirm(guest) => driver.ensure_confirmed(guest).await,
+        Op::Send(spec, departure) => driver.ensure_sent(&spec, &departure).await,
+        Op::Stay(guest, power) => driver.ensure_staying(guest, power).await,
+        Op::Take(spec, power) => driver.ensure_taken(&spec, power).await,
         Op::Absent(guest) => driver.ensure_absent(guest).await,
         Op::Snapshot(guest, image) => upload(node, cx, image, Exported::Disk(guest)).await,
         Op::Copy(guest, from, to) => driver.ensure_copied(guest, &from, &to).await,

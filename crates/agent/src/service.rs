@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use agent_core::{Act, Refusal};
 use bytes::Bytes;
-use driver::{Conversation, DriverError, GuestId, NetworkId, PortId, VolumeId};
+use driver::{Conversation, DriverError, GuestId, NetworkId, PortId, VolumeId, Wish};
 use futures_util::Stream;
 use proto::agent::v1::agent_service_server::{AgentService, AgentServiceServer};
 use proto::agent::v1::{
-    ApplyNetworksRequest, ApplyNetworksResponse, ConverseRequest, ConverseResponse, FindPortRequest, FindPortResponse,
-    ListGuestsRequest, ListGuestsResponse, PerformRequest, PerformResponse, ReadConsoleRequest, ReadConsoleResponse,
-    TakeStockRequest, TakeStockResponse,
+    ApplyNetworksRequest, ApplyNetworksResponse, ConverseRequest, ConverseResponse, DescribeGuestRequest,
+    DescribeGuestResponse, FindPortRequest, FindPortResponse, ListGuestsRequest, ListGuestsResponse, PerformRequest,
+    PerformResponse, ReadConsoleRequest, ReadConsoleResponse, SetPasswordRequest, SetPasswordResponse,
+    SteerMoveRequest, SteerMoveResponse, TakeGuestRequest, TakeGuestResponse, TakeStockRequest, TakeStockResponse,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -42,13 +43,60 @@ impl AgentService for Agent {
         let order = wire::order(request).map_err(bad)?;
         let lends = matches!(&order.act, Act::Lend(loan) if loan.key.is_some());
         let lent = lends.then(|| VolumeId::from_uuid(*order.guest.as_uuid()));
+        let arrives = matches!(&order.act, Act::Build(spec) if spec.arrival().is_some()).then_some(order.guest);
         let reached = self.0.perform(&cx.about(&order.guest), order).await.map_err(refused)?;
         let port = match lent {
             // It may have been lent to somebody else since: then it is asked for again, or not any more.
             Some(volume) => self.0.config.driver.lent_at(volume).await.map_err(undone)?.into(),
             None => 0,
         };
-        Ok(Response::new(PerformResponse { port, ..wire::reached(reached) }))
+        let reception = match arrives {
+            // One that is not received any more is not reached either, and the move comes to its end by that.
+            Some(guest) => self.0.config.driver.reception(guest).await.ok().map(Into::into),
+            None => None,
+        };
+        Ok(Response::new(PerformResponse { port, reception, ..wire::reached(reached) }))
+    }
+
+    async fn describe_guest(
+        &self,
+        request: Request<DescribeGuestRequest>,
+    ) -> Result<Response<DescribeGuestResponse>, Status> {
+        let guest = wire::guest(&request.into_inner().guest).map_err(bad)?;
+        let spec =
+            self.0.described(guest).ok_or_else(|| Status::from(rpc::Error::no("this node has no such guest")))?;
+        Ok(Response::new(DescribeGuestResponse {
+            hardware: self.0.config.driver.hardware(guest).await.map_err(undone)?,
+            config_drive: spec.config_drive,
+            meta_data: spec.meta_data.clone(),
+            network_data: spec.network_data.clone(),
+        }))
+    }
+
+    async fn steer_move(&self, request: Request<SteerMoveRequest>) -> Result<Response<SteerMoveResponse>, Status> {
+        let SteerMoveRequest { guest, seat, abort, force } = request.into_inner();
+        let progress = self.0.config.driver.steer(wire::guest(&guest).map_err(bad)?, seat, Wish { abort, force });
+        Ok(Response::new(progress.into()))
+    }
+
+    async fn take_guest(&self, request: Request<TakeGuestRequest>) -> Result<Response<TakeGuestResponse>, Status> {
+        let cx = rpc::cx_of(&request)?;
+        let TakeGuestRequest { guest, key } = request.into_inner();
+        let guest = wire::guest(&guest).map_err(bad)?;
+        let unknown = || Status::from(rpc::Error::no("no guest is arriving with this key"));
+        let order = self.0.order_to_take(guest, &key).ok_or_else(unknown)?;
+        self.0.perform(&cx.about(&guest), order).await.map_err(refused)?;
+        Ok(Response::new(TakeGuestResponse {}))
+    }
+
+    async fn set_password(
+        &self,
+        request: Request<SetPasswordRequest>,
+    ) -> Result<Response<SetPasswordResponse>, Status> {
+        let SetPasswordRequest { guest, user, password } = request.into_inner();
+        let guest = wire::guest(&guest).map_err(bad)?;
+        self.0.config.driver.set_password(guest, &user, &password).await.map_err(undone)?;
+        Ok(Response::new(SetPasswordResponse {}))
     }
 
     async fn apply_networks(

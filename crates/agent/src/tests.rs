@@ -26,7 +26,7 @@ fn perform(process: &Process, node: usize, step: u64, number: u128, act: Act) ->
 }
 
 fn running(run: u64) -> PerformResponse {
-    PerformResponse { state: GuestState::Running.into(), run, port: 0 }
+    PerformResponse { state: GuestState::Running.into(), run, port: 0, reception: None }
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn an_order_is_done_once_and_remembered_by_the_next_process() {
     assert_eq!(list.guests.iter().map(|guest| (guest.run, guest.known)).collect::<Vec<_>>(), [(1, true)]);
 
     let destroy = Act::Destroy(Destroy { networks: vec![network().id], ..Destroy::default() });
-    let absent = PerformResponse { state: GuestState::Absent.into(), run: 0, port: 0 };
+    let absent = PerformResponse { state: GuestState::Absent.into(), run: 0, port: 0, reception: None };
     assert_eq!(perform(&process, 0, 3, 11, destroy), Ok(absent));
     assert!(cell.machine.guests("n1").is_empty() && cell.machine.networks("n1").is_empty());
     assert_eq!(cell.machine.guests("n2").len(), 1, "the other node of the process is another node");

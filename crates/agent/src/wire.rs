@@ -36,10 +36,16 @@ pub(crate) fn id(bytes: &Bytes) -> Result<Uuid> {
     Uuid::from_slice(bytes).map_err(|_| bad(format!("an id of {} bytes", bytes.len())))
 }
 
+pub(crate) fn guest(bytes: &Bytes) -> Result<GuestId> {
+    id(bytes).map(GuestId::from_uuid)
+}
+
 pub(crate) fn order(request: sent::PerformRequest) -> Result<Order> {
     let work = request.work.ok_or_else(|| bad("no work is named"))?;
-    let (act, (networks, ports)) =
+    let (act, (mut networks, mut ports)) =
         act(request.act.ok_or_else(|| bad("nothing that this release knows is to be done"))?)?;
+    networks.extend(all(request.networks)?);
+    ports.extend(all(request.ports)?);
     Ok(Order {
         work: WorkId::from_uuid(id(&work.work)?),
         epoch: Epoch(work.epoch),
@@ -98,6 +104,9 @@ fn act(act: sent::perform_request::Act) -> Result<(Act, Plugs)> {
             unmade: upload.unmade.map(TryInto::try_into).transpose()?.map(Arc::new),
         },
         From::Lend(loan) => Act::Lend(loan.into()),
+        From::Refit(refit) => Act::Refit(Arc::new(refit.try_into()?)),
+        From::Suspend(sent::Suspend {}) => Act::Suspend,
+        From::Move(step) => Act::Move(step.try_into()?),
         From::Plug(plug) => {
             let nic = plug.nic.ok_or_else(|| bad("a network card without a description"))?.try_into()?;
             return Ok((Act::Plug(Arc::new(nic)), (all(plug.networks)?, all(plug.ports)?)));
@@ -128,7 +137,7 @@ fn data(bytes: &Bytes, named: String) -> Result<Data> {
 }
 
 pub(crate) fn reached(reached: Reached) -> sent::PerformResponse {
-    sent::PerformResponse { state: state(reached.life).into(), run: reached.run.0, port: 0 }
+    sent::PerformResponse { state: state(reached.life).into(), run: reached.run.0, port: 0, reception: None }
 }
 
 pub(crate) fn report(note: &Note) -> sent::GuestReport {

@@ -8,6 +8,7 @@ mod filter;
 mod interfaces;
 mod list;
 mod metadata;
+mod migrations;
 mod order;
 mod params;
 mod parts;
@@ -66,11 +67,15 @@ pub(crate) fn routes() -> Routes<Arc<Compute>> {
         .get("/servers/{id}/os-volume_attachments/{volume}", volumes::show)
         .put("/servers/{id}/os-volume_attachments/{volume}", volumes::update)
         .delete("/servers/{id}/os-volume_attachments/{volume}", volumes::detach)
-        .get("/servers/{id}/migrations", parts::migrations)
+        .get("/servers/{id}/migrations", migrations::list)
+        .get("/servers/{id}/migrations/{number}", migrations::show)
+        .delete("/servers/{id}/migrations/{number}", migrations::abort)
+        .post("/servers/{id}/migrations/{number}/action", migrations::force, Repeat::again())
+        .again("/servers/{id}/migrations/{number}/action", migrations::forced)
         .get("/servers/{id}/diagnostics", parts::diagnostics)
         .post("/servers/{id}/remote-consoles", consoles::create, Repeat::again())
         .again("/servers/{id}/remote-consoles", consoles::again)
         .get("/servers/{id}/os-server-password", parts::password)
         .delete("/servers/{id}/os-server-password", parts::clear_password)
-        .get("/os-migrations", parts::all_migrations)
+        .get("/os-migrations", migrations::all)
 }

@@ -178,6 +178,7 @@ impl Cloud {
     async fn attach(&self, id: &str) {
         self.change(id, |volume| volume.node = Some("node-1".into())).await;
         let attachment = Attachment {
+            turn: 0,
             volume: id.parse().unwrap(),
             id: AttachmentId::random(&self.world),
             server: id.parse().unwrap(),

@@ -11,8 +11,8 @@ use networks::{Network, NetworkId, Port, Subnet, SubnetId};
 use nodes::Aggregate;
 use placement::tree::DEPTH_MAX;
 use placement::{Claim, Holder as HeldBy, Node, Provider, ProviderId};
-use servers::operation::BOOT;
-use servers::{Reservation, ReservationId, Server, VmState};
+use servers::operation::{BOOT, MOVE, SHELVE};
+use servers::{Migration, Reservation, ReservationId, Server, VmState};
 use store::{Key, Reader, Record};
 use volumes::Volume;
 
@@ -31,6 +31,10 @@ pub(crate) struct Books {
     claiming: BTreeSet<WorkId>,
     /// What holds each place of a reservation.
     pub(crate) places: BTreeMap<Uuid, ReservationId>,
+    /// The consumers of the claims that migrations hold.
+    pub(crate) moving: BTreeSet<Uuid>,
+    /// Servers that are moving or being shelved: their ports follow them in parts.
+    pub(crate) migrating: BTreeSet<Uuid>,
     pub(crate) ports: Vec<Port>,
     pub(crate) subnets: BTreeMap<SubnetId, Subnet>,
     pub(crate) networks: BTreeMap<NetworkId, Network>,
@@ -71,7 +75,11 @@ impl Books {
         let claiming = works.keys().filter(claims).copied().collect();
         let volumes = by(reader, |volume: &Volume| *volume.id.as_uuid());
         let is_busy = |volume: &Uuid| reader.entry(&busy_key(&volume.to_string())).is_some();
+        let migrations: Vec<Migration> = all(reader);
+        let moves = works.values().filter(|work| [MOVE, SHELVE].contains(&work.kind.as_str()));
         Books {
+            moving: migrations.iter().flat_map(|it| &it.claims).map(|claim| *claim.as_uuid()).collect(),
+            migrating: moves.filter_map(|work| Uuid::try_parse(&work.subject).ok()).collect(),
             claiming,
             places: places.collect(),
             boots,

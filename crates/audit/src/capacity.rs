@@ -5,14 +5,16 @@
 //!
 //! The claim of a volume's data is the volume's own, from its first attachment on.
 //!
+//! A migration holds what its server has on the node where that is not.
+//!
 //! What clients of the placement API have taken is for consumers that only they know: it counts like all else, and whether
 //! its consumer is there nobody here can say. No server may have such a claim, and nobody else a server's.
 
 use coordinator::WorkId;
 use placement::provider::{self, DISK_GB, used_key};
 use placement::{Claim, Holder as HeldBy, Inventory, ProviderId};
-use servers::Reservation;
 use servers::operation::{BOOT, DELETE};
+use servers::{Reservation, VmState, migration};
 use store::{Key, Record};
 use volumes::Volume;
 
@@ -38,6 +40,10 @@ pub(crate) fn enter(books: &Books, ledger: &mut Ledger) {
             ledger.complain(Kind::NotHeld, Reservation::key_of(reservation), text, Vec::new());
         }
     }
+    for lacking in books.moving.iter().filter(|claim| !books.claims.contains_key(claim)) {
+        let text = "a migration says that it holds this, and nothing is taken".to_owned();
+        ledger.complain(Kind::NotHeld, Claim::key_of(lacking), text, Vec::new());
+    }
     for (id, volume) in &books.volumes {
         if let Some(node) = volume.host().filter(|_| !books.claims.contains_key(id)) {
             let text = format!("its data is on {node} and holds nothing there");
@@ -50,7 +56,9 @@ pub(crate) fn enter(books: &Books, ledger: &mut Ledger) {
                 let text = format!("it is on {node} and holds nothing there");
                 ledger.complain(Kind::NotHeld, server.key(), text, Vec::new());
             }
-            (None, _) if books.boot(server).is_none() && server.state != servers::VmState::Error => {
+            (None, _)
+                if books.boot(server).is_none() && ![VmState::Error, VmState::Shelved].contains(&server.state) =>
+            {
                 let text = "it is to be built, and no work builds it".to_owned();
                 ledger.complain(Kind::NoHolder, server.key(), text, vec![format!("the server {}", server.id)]);
             }
@@ -65,6 +73,9 @@ pub(crate) fn holder(claim: &Claim) -> Holder {
         HeldBy::Work(work) => Holder::Work(WorkId::from_uuid(*work.as_uuid())),
         HeldBy::Consumer if claim.outside.is_some() => {
             Holder::Consumer(format!("client's consumer {}", claim.consumer))
+        }
+        HeldBy::Consumer if claim.kind == migration::CONSUMER => {
+            Holder::Consumer(format!("migration {}", claim.consumer))
         }
         HeldBy::Consumer => Holder::Consumer(format!("server {}", claim.consumer)),
     }
@@ -88,6 +99,9 @@ fn trouble(books: &Books, claim: &Claim) -> Option<(Kind, String)> {
             }
             (None, HeldBy::Consumer) => None,
         };
+    }
+    if books.moving.contains(claim.consumer.as_uuid()) {
+        return None;
     }
     let Some(node) = books.node_of(claim) else { return no_holder("its provider does not exist".into()) };
     if let Some(volume) = books.volumes.get(claim.consumer.as_uuid()) {

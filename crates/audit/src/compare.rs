@@ -9,7 +9,8 @@ use coordinator::record::{busy_key, id_in, next_key};
 use networks::{Holder as Behind, Network, Port};
 use node_spec::{GuestId, Observed, PortId, Stock, VolumeId};
 use placement::{Claim, Holder as HeldBy};
-use servers::Server;
+use servers::migration::Remains;
+use servers::{Migration, Server};
 use store::{DecodeError, Reader, Record};
 use volumes::{Attachment, Volume};
 
@@ -148,7 +149,8 @@ impl Compare<'_> {
 
     /// Something of a guest differs: a finding, unless a work has the guest in hand.
     fn differs(&mut self, guest: GuestId, kind: Kind, about: String, text: String) {
-        if !self.is_in_hand(&[guest.to_string()], &about, &text) {
+        let subjects = self.clearing(|migration, _| migration.server.guest() == guest, vec![guest.to_string()]);
+        if !self.is_in_hand(&subjects, &about, &text) {
             let behind = vec![self.holder(guest)];
             self.finding(kind, about, &text, behind);
         }
@@ -168,10 +170,20 @@ impl Compare<'_> {
         let about = format!("volume {volume}");
         let attachment = self.reader.get::<Attachment>(&volume).ok().flatten();
         let server = attachment.map(|(attachment, _)| attachment.server.to_string());
-        let subjects: Vec<String> = [volume.to_string()].into_iter().chain(server).collect();
+        let subjects = [volume.to_string()].into_iter().chain(server).collect();
+        let subjects = self.clearing(|_, remains| remains.volumes.contains(&volume), subjects);
         if !self.is_in_hand(&subjects, &about, text) {
             self.finding(kind, about, text, vec![]);
         }
+    }
+
+    /// `subjects`, and those of the operations that remove what these migrations have left here.
+    fn clearing(&self, is_it: impl Fn(&Migration, &Remains) -> bool, mut subjects: Vec<String>) -> Vec<String> {
+        let has_left =
+            |it: &Migration| it.remains.as_ref().is_some_and(|left| left.node == self.node && is_it(it, left));
+        let all = self.reader.all::<Migration>().filter_map(Result::ok).map(|(migration, _)| migration);
+        subjects.extend(all.filter(has_left).map(|migration| migration.id.to_string()));
+        subjects
     }
 
     /// Whether a work has one of these in hand; then it is noted so.

@@ -64,6 +64,10 @@ fn holder(books: &Books, port: &Port) -> Holder {
 /// The port of a server is where the server's claim is.
 fn check_place(books: &Books, port: &Port, server: Uuid, ledger: &mut Ledger) {
     let behind = || vec![holder(books, port).to_string()];
+    let is_shelved = books.servers.get(&server).is_some_and(|server| server.state == servers::VmState::Shelved);
+    if books.migrating.contains(&server) || (is_shelved && port.node().is_none()) {
+        return;
+    }
     match books.claims.get(&server) {
         None => {
             let text = "it is a server's that holds nothing on any node".to_owned();

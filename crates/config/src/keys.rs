@@ -101,6 +101,8 @@ table! {
     /// Physical networks that nodes reach, and the bridge of the host behind each: `physnet1:br-ex, physnet2:br-lan`.
     /// Administrators make networks on them, such as those that lead out of the cloud.
     PHYSNETS: Physnets = "network.physnets", physnets(32), schema 1, NODES;
+    /// How long nobody must have reached a node before its fence program is run. 0: only when an operator asks for it.
+    FENCE_SPAN: Duration = "node.fence_seconds", duration(Unit::Seconds, 0, 86_400, Duration::from_secs(60)), schema 1, CELL;
     /// Calls of other processes that one process serves at the same time. More are refused, and repeated by their callers.
     CALLS_MAX: u64 = "rpc.calls_max", integer("calls", 64, 1_000_000, 4096), schema 1, ANYWHERE;
     /// Filters that exclude hosts for a server, in addition to free capacity and health. A zone's value applies to requests for

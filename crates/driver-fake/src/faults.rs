@@ -20,6 +20,12 @@ pub enum Operation {
     Stop,
     /// `Driver::ensure_paused`.
     Pause,
+    /// `Driver::ensure_remade`, `Driver::ensure_confirmed`.
+    Remake,
+    /// `Driver::ensure_sent`.
+    Send,
+    /// `Driver::ensure_staying`, `Driver::ensure_taken`.
+    Settle,
     /// `Driver::ensure_absent`.
     Absent,
     /// `Driver::export_disk`.

@@ -9,13 +9,14 @@
 //!   power cut: as a real one would not.
 //!
 //! [`Faults`] can be ordered at any moment: how long an operation takes, and how its next calls fail. What ought never to
-//! happen is counted: [`FakeMachine::ran_twice`], [`FakeMachine::two_writers`].
+//! happen is counted: [`FakeMachine::ran_twice`], [`FakeMachine::two_writers`], [`FakeMachine::wrong_copies`].
 //!
 //! Deliberately absent: packets, disks and processors. An address is never answered, a console is three lines.
 
 mod faults;
 mod file;
 mod machine;
+mod moves;
 mod node;
 mod qcow2;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use world::World;
 
 use crate::faults::{Fault, Faults, Operation};
 use crate::file::{Book, Guests};
+use crate::moves::Moves;
 use crate::node::FakeDriver;
 use crate::volumes::Volumes;
 
@@ -35,6 +36,8 @@ pub struct FakeMachine {
     pub(crate) images: tokio::sync::Mutex<BTreeSet<String>>,
     /// Locked before `inner`.
     pub(crate) volumes: Mutex<Volumes>,
+    /// Never locked together with another.
+    pub(crate) moves: Mutex<Moves>,
     inner: Mutex<Inner>,
 }
 
@@ -42,6 +45,8 @@ pub struct FakeMachine {
 struct Inner {
     book: Option<Book>,
     guests: Guests,
+    /// The nodes on which each guest is, as far as it came while this machine was open.
+    places: BTreeMap<GuestId, BTreeSet<String>>,
     networks: BTreeMap<(String, NetworkId), Arc<[PortId]>>,
     elsewhere: BTreeMap<(String, NetworkId), BTreeMap<PortId, String>>,
     watchers: BTreeMap<String, Arc<dyn Watcher>>,
@@ -49,7 +54,9 @@ struct Inner {
     traits: BTreeMap<String, BTreeSet<String>>,
     faults: Faults,
     /// Runs that were started, of guests that exist.
-    started: BTreeMap<GuestId, BTreeSet<Run>>,
+    started: BTreeMap<(String, GuestId), BTreeSet<Run>>,
+    /// Nodes that have a driver here.
+    nodes: BTreeSet<String>,
     ran_twice: Vec<(GuestId, Run)>,
     calls: BTreeMap<Operation, u64>,
 }
@@ -81,12 +88,14 @@ impl FakeMachine {
             write: Mutex::new(Arc::new(|path: &Path, content| std::fs::write(path, content))),
             images: tokio::sync::Mutex::default(),
             volumes: Mutex::new(volumes),
+            moves: Mutex::default(),
             inner: Mutex::new(inner),
         })
     }
 
     /// The driver of `node` on this machine.
     pub fn driver(self: &Arc<Self>, node: &str) -> Arc<FakeDriver> {
+        self.inner.lock().nodes.insert(node.to_owned());
         Arc::new(FakeDriver::new(self, node))
     }
 
@@ -242,7 +251,29 @@ impl FakeMachine {
     }
 
     pub(crate) fn set(&self, node: &str, guest: GuestId, to: Option<Observed>) -> Result<(), DriverError> {
-        self.inner.lock().set(node, guest, to)
+        self.inner.lock().set(node, guest, to)?;
+        match to {
+            Some(Observed::Running(_)) => self.note_copies(node, guest),
+            None => self.forget_move(node, guest),
+            Some(Observed::Paused(_) | Observed::Stopped) => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_node(&self, node: &str) -> bool {
+        self.inner.lock().nodes.contains(node)
+    }
+
+    /// The nodes on which anything of `guest` is.
+    pub(crate) fn nodes_of(&self, guest: GuestId) -> Vec<(String, Observed)> {
+        let inner = self.inner.lock();
+        inner
+            .places
+            .get(&guest)
+            .into_iter()
+            .flatten()
+            .filter_map(|node| Some((node.clone(), *inner.guests.get(&(node.clone(), guest))?)))
+            .collect()
     }
 
     pub(crate) fn set_network(&self, node: &str, network: NetworkId, ports: Option<Arc<[PortId]>>) {
@@ -272,9 +303,9 @@ impl FakeMachine {
         self.inner.lock().networks.contains_key(&(node.to_owned(), network))
     }
 
-    pub(crate) fn started(&self, guest: GuestId, run: Run) {
+    pub(crate) fn started(&self, node: &str, guest: GuestId, run: Run) {
         let inner = &mut *self.inner.lock();
-        if !inner.started.entry(guest).or_default().insert(run) {
+        if !inner.started.entry((node.to_owned(), guest)).or_default().insert(run) {
             inner.ran_twice.push((guest, run));
         }
     }
@@ -291,10 +322,16 @@ impl Inner {
             book.note(node, guest, to).map_err(failed)?;
         }
         match to {
-            Some(observed) => drop(self.guests.insert(key, observed)),
+            Some(observed) => {
+                self.guests.insert(key, observed);
+                self.places.entry(guest).or_default().insert(node.to_owned());
+            }
             None => {
                 self.guests.remove(&key);
-                self.started.remove(&guest);
+                self.started.remove(&key);
+                if self.places.get_mut(&guest).is_some_and(|nodes| nodes.remove(node) && nodes.is_empty()) {
+                    self.places.remove(&guest);
+                }
             }
         }
         Ok(())

@@ -8,9 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use driver::{
-    CEPH, Capacity, Conversation, Data, Driver, DriverError, ENCRYPTION, Found, GuestId, GuestSpec, Hardware,
-    ImageFormat, ImageRef, ImageSource, Loan, NetworkId, NetworkState, Nic, Observed, Run, Seat, Stock, Volume,
-    VolumeId, Watcher,
+    CEPH, Capacity, Conversation, Data, Departure, DiskChange, Driver, DriverError, ENCRYPTION, Found, GuestId,
+    GuestSpec, Hardware, ImageFormat, ImageRef, ImageSource, Loan, NetworkId, NetworkState, Nic, Observed, Power,
+    Progress, Reception, Run, Seat, Stock, Volume, VolumeId, Watcher, Wish,
 };
 use tokio::sync::mpsc;
 
@@ -183,13 +183,16 @@ impl Driver for FakeDriver {
         if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {
             return Err(DriverError::Failed(format!("network {} is not on this node", nic.network)));
         }
-        if guest.root_volume().is_none() {
-            self.image(&guest.image, images).await?;
+        for image in (guest.has_disk() && !guest.is_flat).then_some(&guest.image).into_iter().chain(&guest.rescue) {
+            self.image(image, images).await?;
         }
         for volume in &guest.volumes {
             self.content(volume, images).await?;
         }
-        self.machine.attach_all(&self.node, guest.id, &guest.volumes)?;
+        // The others are its source's until it is taken.
+        let comes = |volume: &&Volume| guest.arrival().is_none_or(|arrival| arrival.volumes.contains(&volume.id));
+        let volumes: Vec<Volume> = guest.volumes.iter().filter(comes).cloned().collect();
+        self.machine.attach_all(&self.node, guest.id, &volumes)?;
         if self.seen(guest.id).is_none() {
             self.set(guest.id, Some(Observed::Stopped))?;
         }
@@ -201,9 +204,13 @@ impl Driver for FakeDriver {
         match self.seen(guest.id) {
             None => return Err(DriverError::Failed("the guest has no disk yet".into())),
             Some(observed) if run_of(observed) == Some(run) => {}
+            Some(_) if let Some(arrival) = guest.arrival() => {
+                self.set(guest.id, Some(Observed::Paused(run)))?;
+                self.machine.receive(&self.node, guest.id, &arrival.key);
+            }
             Some(_) => {
                 self.set(guest.id, Some(Observed::Running(run)))?;
-                self.machine.started(guest.id, run);
+                self.machine.started(&self.node, guest.id, run);
                 self.machine.note_writers(&self.node, guest.id);
             }
         }
@@ -225,6 +232,60 @@ impl Driver for FakeDriver {
         };
         self.set(guest, Some(if paused { Observed::Paused(run) } else { Observed::Running(run) }))?;
         told
+    }
+
+    async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.ensure_stopped(guest, None).await
+    }
+
+    async fn ensure_remade(
+        &self,
+        _guest: &GuestSpec,
+        disk: &DiskChange,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError> {
+        let told = self.machine.suffer(Operation::Remake).await?;
+        if let DiskChange::Anew(Some(root)) = disk {
+            self.content(root, images).await?;
+        }
+        told
+    }
+
+    async fn ensure_confirmed(&self, _guest: GuestId) -> Result<(), DriverError> {
+        self.machine.suffer(Operation::Remake).await?
+    }
+
+    async fn hardware(&self, _guest: GuestId) -> Result<String, DriverError> {
+        Ok(String::new())
+    }
+
+    async fn reception(&self, _guest: GuestId) -> Result<Reception, DriverError> {
+        Ok(Reception { disks: PORT, memory: PORT })
+    }
+
+    async fn ensure_sent(&self, guest: &GuestSpec, departure: &Departure) -> Result<(), DriverError> {
+        let told = self.machine.suffer(Operation::Send).await?;
+        self.machine.send(&self.node, guest.id, departure).and(told)
+    }
+
+    fn steer(&self, guest: GuestId, seat: u64, wish: Wish) -> Progress {
+        self.machine.steer(guest, seat, wish);
+        Progress::default()
+    }
+
+    async fn ensure_staying(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
+        let told = self.machine.suffer(Operation::Settle).await?;
+        self.machine.stay(&self.node, guest, power).and(told)
+    }
+
+    async fn ensure_taken(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
+        let told = self.machine.suffer(Operation::Settle).await?;
+        self.machine.take(&self.node, guest, power).and(told)
+    }
+
+    async fn set_password(&self, guest: GuestId, _user: &str, _password: &str) -> Result<(), DriverError> {
+        let runs = matches!(self.seen(guest), Some(Observed::Running(_)));
+        if runs { Ok(()) } else { Err(DriverError::Refused("the guest does not run".into())) }
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {

@@ -23,6 +23,10 @@ impl ImageSource for Holds {
 
 fn guest(number: u128) -> GuestSpec {
     GuestSpec {
+        seat: 0,
+        stand: <_>::default(),
+        rescue: None,
+        is_flat: false,
         id: GuestId::from_uuid(Uuid::from_u128(number)),
         name: "g".into(),
         vcpus: 1,

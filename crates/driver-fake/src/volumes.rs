@@ -148,9 +148,13 @@ impl FakeMachine {
     /// A guest that is about to be started has exactly these.
     pub(crate) fn attach_all(&self, node: &str, guest: GuestId, all: &[Volume]) -> Result<(), DriverError> {
         let runs = self.seen(node, guest).and_then(run_of).is_some();
-        let had = self.volumes.lock().of(node, guest);
-        for (old, _) in had.into_iter().filter(|(old, _)| !runs && all.iter().all(|volume| volume.id != *old)) {
-            self.detach(node, guest, old)?;
+        let mut had = self.volumes.lock().of(node, guest);
+        if self.nodes_of(guest).iter().any(|(other, _)| other != node) {
+            // What is not on this node's own disk its other copy has too.
+            had.retain(|(_, place)| place == node);
+        }
+        for (old, place) in had.into_iter().filter(|(old, _)| !runs && all.iter().all(|volume| volume.id != *old)) {
+            self.let_go(&place, guest, old)?;
         }
         let all = all.iter().filter(|volume| volume.is_root || !self.is_taken(node, volume));
         all.into_iter().try_for_each(|volume| self.attach(node, guest, volume))
@@ -226,13 +230,15 @@ impl FakeMachine {
     }
 
     pub(crate) fn detach(&self, node: &str, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
+        let had = self.volumes.lock().of(node, guest);
+        had.iter().filter(|(had, _)| *had == volume).try_for_each(|(_, place)| self.let_go(place, guest, volume))
+    }
+
+    fn let_go(&self, place: &str, guest: GuestId, volume: VolumeId) -> Result<(), DriverError> {
         let mut volumes = self.volumes.lock();
-        for (_, place) in volumes.of(node, guest).into_iter().filter(|(had, _)| *had == volume) {
-            let mut kept = volumes.get(&place, volume);
-            kept.guests.remove(&guest);
-            volumes.set(&place, volume, kept)?;
-        }
-        Ok(())
+        let mut kept = volumes.get(place, volume);
+        kept.guests.remove(&guest);
+        volumes.set(place, volume, kept)
     }
 
     pub(crate) fn resize(

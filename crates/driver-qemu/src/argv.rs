@@ -88,6 +88,10 @@ pub(crate) struct Plan<'a> {
     pub(crate) secrets: Vec<Option<i32>>,
     /// The descriptor of the key for pools, if any of them is in one. The guest is held then, until somebody lets it begin.
     pub(crate) key: Option<i32>,
+    /// The descriptors of the disk that rescues it and of the image under that.
+    pub(crate) rescue: Option<(i32, i32)>,
+    /// Whether its memory comes from another node or from a file. It is held then, too.
+    pub(crate) awaits_memory: bool,
 }
 
 /// The value of `-name`: unique to this run of this guest.
@@ -114,15 +118,19 @@ pub(crate) fn format_name(format: ImageFormat) -> &'static str {
 pub(crate) fn argv(plan: &Plan<'_>, kept: &mut Kept) -> Vec<String> {
     let mut line = Line(Vec::new());
     machine(plan, kept, &mut line);
-    if let Some(key) = plan.key {
+    if plan.key.is_some() || plan.awaits_memory {
         line.flag("-S");
+    }
+    if plan.awaits_memory {
+        line.pair("-incoming", "defer");
+    }
+    if let Some(key) = plan.key {
         line.pair("-object", drive::key_at(key));
     }
     disks(plan, kept, &mut line);
     cards(plan, false, kept, &mut line);
     screen(plan, kept, &mut line);
     if plan.wanted.agent {
-        // The agent does not use it yet, but its service in the guest does not start without the channel.
         line.pair("-device", format!("virtio-serial-pci,id=channels,{}", kept.place("channels")));
         line.pair("-chardev", "null,id=agent");
         line.pair("-device", "virtserialport,bus=channels.0,chardev=agent,name=org.qemu.guest_agent.0");
@@ -202,7 +210,14 @@ fn processor(plan: &Plan<'_>, kept: &Kept) -> String {
 fn disks(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
     let wanted = &plan.wanted;
     let mut buses = Buses { scsi: wanted.scsi, used: BTreeMap::new() };
-    if plan.spec.root_volume().is_some() {
+    if let (Some(image), Some((disk, base))) = (&plan.spec.rescue, plan.rescue) {
+        overlay(line, ("rescue-disk", disk, 6), Some(("rescue-base", base, 7, image.format)));
+        match image.format == ImageFormat::Iso {
+            true => buses.attach(cd_bus(plan, kept), Medium::Cd, "drive=rescue-base,id=rescue,bootindex=0", kept, line),
+            false => buses.attach(wanted.disk_bus, Medium::Disk, "drive=rescue-disk,id=rescue,bootindex=0", kept, line),
+        }
+    }
+    if !plan.spec.has_disk() {
         // First of all disks: guests name them in the order of their places.
         for at in volumes_of(plan).filter(|at| at.0.is_root) {
             volume(at, kept, line);
@@ -228,36 +243,49 @@ fn disks(plan: &Plan<'_>, kept: &mut Kept, line: &mut Line) {
 
 /// The disk over its image, and the CD if its image is one.
 fn root(plan: &Plan<'_>, kept: &mut Kept, buses: &mut Buses, line: &mut Line) {
-    let wanted = &plan.wanted;
-    line.pair("-add-fd", format!("fd={},set=1", fd::DISK));
-    line.pair("-add-fd", format!("fd={},set=2", fd::BASE));
-    line.json(
-        "-blockdev",
-        json!({"driver": "file", "node-name": "base-file", "filename": "/dev/fdset/2", "read-only": true}),
-    );
-    let format = format_name(plan.spec.image.format);
-    let mut base = json!({"driver": format, "node-name": "base", "file": "base-file", "read-only": true});
-    if format == "qcow2" {
-        // An image has no backing file, whatever its header says.
-        base["backing"] = serde_json::Value::Null;
+    let format = plan.spec.image.format;
+    overlay(line, ("disk", fd::DISK, 1), (!plan.spec.is_flat).then_some(("base", fd::BASE, 2, format)));
+    buses.attach(plan.wanted.disk_bus, Medium::Disk, "drive=disk,id=root,bootindex=1", kept, line);
+    if format == ImageFormat::Iso {
+        buses.attach(cd_bus(plan, kept), Medium::Cd, "drive=base,id=cd,bootindex=2", kept, line);
     }
-    line.json("-blockdev", base);
-    line.json(
-        "-blockdev",
-        json!({"driver": "file", "node-name": "disk-file", "filename": "/dev/fdset/1", "discard": "unmap"}),
-    );
-    // A CD stands beside the disk, which begins empty: the firmware goes on to the CD until there is a system on the disk.
-    let cd = plan.spec.image.format == ImageFormat::Iso;
-    let backing = if cd { serde_json::Value::Null } else { "base".into() };
-    line.json(
-        "-blockdev",
-        json!({"driver": "qcow2", "node-name": "disk", "file": "disk-file", "backing": backing, "discard": "unmap"}),
-    );
-    buses.attach(wanted.disk_bus, Medium::Disk, "drive=disk,id=root,bootindex=1", kept, line);
-    if cd {
-        let usual = if kept.is_q35() { Bus::Sata } else { Bus::Ide };
-        buses.attach(wanted.cd_bus.unwrap_or(usual), Medium::Cd, "drive=base,id=cd,bootindex=2", kept, line);
+}
+
+fn cd_bus(plan: &Plan<'_>, kept: &Kept) -> Bus {
+    plan.wanted.cd_bus.unwrap_or(if kept.is_q35() { Bus::Sata } else { Bus::Ide })
+}
+
+/// The nodes of a disk and of the image under it: each by its name, its descriptor and the number of the set for that.
+fn overlay(line: &mut Line, (name, fd, set): (&str, i32, u8), image: Option<(&str, i32, u8, ImageFormat)>) {
+    line.pair("-add-fd", format!("fd={fd},set={set}"));
+    let mut backing = serde_json::Value::Null;
+    if let Some((name, fd, set, format)) = image {
+        line.pair("-add-fd", format!("fd={fd},set={set}"));
+        let file = format!("{name}-file");
+        line.json(
+            "-blockdev",
+            json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "read-only": true}),
+        );
+        let mut base = json!({"driver": format_name(format), "node-name": name, "file": file, "read-only": true});
+        if format_name(format) == "qcow2" {
+            // An image has no backing file, whatever its header says.
+            base["backing"] = serde_json::Value::Null;
+        }
+        line.json("-blockdev", base);
+        // A CD stands beside the disk, which begins empty: the firmware goes on to the CD until there is a system on the disk.
+        if format != ImageFormat::Iso {
+            backing = name.into();
+        }
     }
+    let file = format!("{name}-file");
+    line.json(
+        "-blockdev",
+        json!({"driver": "file", "node-name": file, "filename": format!("/dev/fdset/{set}"), "discard": "unmap"}),
+    );
+    line.json(
+        "-blockdev",
+        json!({"driver": "qcow2", "node-name": name, "file": file, "backing": backing, "discard": "unmap"}),
+    );
 }
 
 /// Its network cards; those that came `later` are behind the bridge.

@@ -122,6 +122,16 @@ impl Tools {
         keep(&fresh, disk)
     }
 
+    /// The same for a disk that stands alone.
+    pub(crate) async fn ensure_flat(&self, disk: &Path, image: &ImageRef, disk_gib: u64) -> Result<(), DriverError> {
+        if disk.exists() {
+            return Ok(());
+        }
+        let fresh = disk.with_extension("new");
+        self.create_empty(&fresh, overlay_bytes(image, disk_gib)?).await?;
+        keep(&fresh, disk)
+    }
+
     /// Makes an empty qcow2 file for a disk of `bytes`.
     pub(crate) async fn create_empty(&self, into: &Path, bytes: u64) -> Result<(), DriverError> {
         let mut arguments = ["create", "-q", "-f", "qcow2"].map(String::from).to_vec();
@@ -190,7 +200,7 @@ pub(crate) fn keep(fresh: &Path, disk: &Path) -> Result<(), DriverError> {
     durable.map_err(|error| failed("cannot make the disk", &error))
 }
 
-fn overlay_bytes(image: &ImageRef, disk_gib: u64) -> Result<u64, DriverError> {
+pub(crate) fn overlay_bytes(image: &ImageRef, disk_gib: u64) -> Result<u64, DriverError> {
     let flavor = disk_gib << 30;
     match disk_gib {
         // A CD is beside the disk, not on it.
@@ -202,6 +212,11 @@ fn overlay_bytes(image: &ImageRef, disk_gib: u64) -> Result<u64, DriverError> {
         ))),
         _ => Ok(flavor),
     }
+}
+
+/// Whether the guest's disk holds only what differs from its image.
+pub(crate) fn lies_over_image(spec: &driver::GuestSpec) -> bool {
+    spec.has_disk() && !spec.is_flat && spec.image.format != ImageFormat::Iso
 }
 
 pub(crate) fn not_text() -> DriverError {

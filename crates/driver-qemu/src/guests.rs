@@ -26,8 +26,10 @@ use crate::net::Net;
 use crate::process::{self, Marked, Process};
 use crate::running::{Phase, Running};
 use crate::sealing::Keys;
+use crate::send::Sending;
 use crate::share::Share;
 use crate::start::{self, Start};
+use crate::{arrive, sleep};
 
 /// How long a process that holds a guest's lock may take to be recognized: it is between two of its first execs.
 const RECOGNIZE: Duration = Duration::from_secs(5);
@@ -47,6 +49,9 @@ pub(crate) struct Guests {
     /// What reaches pools, if this node can.
     pub(crate) ceph: Option<Ceph>,
     pub(crate) full_pools: FullPools,
+    /// The release of QEMU.
+    pub(crate) version: (u64, u64, u64),
+    pub(crate) sending: Sending,
     pub(crate) root: bool,
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
     reports: parking_lot::Mutex<Reports>,
@@ -105,6 +110,8 @@ impl Guests {
             net,
             ceph: None,
             full_pools: FullPools::default(),
+            version,
+            sending: Sending::default(),
             root,
             running: parking_lot::Mutex::default(),
             reports: parking_lot::Mutex::default(),
@@ -313,12 +320,17 @@ impl Guests {
     }
 
     pub(crate) async fn run(self: &Arc<Self>, spec: &GuestSpec, run: Run) -> Result<(), DriverError> {
-        let dir = self.layout.guest(spec.id);
+        let (dir, spec) = (self.layout.guest(spec.id), &*arrive::as_run(spec));
         let lock = loop {
             match self.look(spec.id).await? {
+                // One that does not listen yet was left half way.
+                Some(running) if running.run == run && spec.arrival().is_some() => match self.reception(spec.id) {
+                    Ok(_) => return Ok(()),
+                    Err(_) => running.stop(None).await?,
+                },
                 Some(running) if running.run == run => {
                     running.up().await?;
-                    return self.release(spec.id, &running).await;
+                    return self.let_run(spec, &running).await;
                 }
                 Some(running) if running.run > run => {
                     return Err(DriverError::Refused(format!(
@@ -329,7 +341,7 @@ impl Guests {
                 Some(earlier) => earlier.stop(None).await?,
                 None => {}
             }
-            if !self.layout.has_disk(spec.id) {
+            if !self.layout.has_disk(spec.id) && spec.arrival().is_none() {
                 return Err(DriverError::Failed("the guest has no disk on this node: it was not prepared".into()));
             }
             // An agent that checks the guest holds its lock for a moment.
@@ -338,6 +350,8 @@ impl Guests {
                 None => self.world.sleep(LOOK_AGAIN).await,
             }
         };
+        self.forget_arrival(spec.id)?;
+        sleep::forget_memory(&dir, false)?;
         let spec = &*self.with_its_volumes(spec).await?;
         for volume in spec.volumes.iter().filter(|volume| volume.is_here()) {
             self.reclaim(volume.id, volume.turn).await?;
@@ -354,7 +368,11 @@ impl Guests {
         }
         let mut cards = Vec::new();
         for nic in &spec.nics {
-            cards.push(self.net.plug(nic).await?);
+            cards.push(if spec.arrival().is_some() {
+                self.net.stand_by(nic).await?
+            } else {
+                self.net.plug(nic).await?
+            });
         }
         let ceph = match spec.volumes.iter().any(|volume| volume.pool.is_some()) {
             true => Some((self.ceph()?.clone(), self.ceph()?.key().await?)),
@@ -384,18 +402,27 @@ impl Guests {
         let process = start.start()?;
         let running = self.hold(spec.id, &dir, process, run, Phase::Starting)?;
         running.up().await?;
-        let released = self.release(spec.id, &running).await;
+        let released = self.let_run(spec, &running).await;
         if released.is_err() {
             running.stop(None).await?;
         }
         released
     }
 
-    pub(crate) async fn stop(self: &Arc<Self>, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError> {
-        match self.look(guest).await? {
-            Some(running) => running.stop(graceful).await,
-            None => Ok(()),
+    /// Lets the process of a guest do what it was started for.
+    async fn let_run(&self, spec: &GuestSpec, running: &Running) -> Result<(), DriverError> {
+        if let Some(arrival) = spec.arrival() {
+            return self.receive(running, spec, arrival).await;
         }
+        self.wake(spec.id, running).await?;
+        self.release(spec.id, running).await
+    }
+
+    pub(crate) async fn stop(self: &Arc<Self>, guest: GuestId, graceful: Option<Duration>) -> Result<(), DriverError> {
+        if let Some(running) = self.look(guest).await? {
+            running.stop(graceful).await?;
+        }
+        sleep::forget_memory(&self.layout.guest(guest), true)
     }
 
     pub(crate) async fn pause(self: &Arc<Self>, guest: GuestId, paused: bool) -> Result<(), DriverError> {
@@ -407,6 +434,7 @@ impl Guests {
 
     pub(crate) async fn remove(self: &Arc<Self>, guest: GuestId) -> Result<(), DriverError> {
         self.stop(guest, None).await?;
+        self.sending.forget(guest);
         let dir = self.layout.guest(guest);
         for volume in Kept::read(&dir)?.map_or(Vec::new(), |kept| kept.volumes()) {
             self.layout.forget_elsewhere(volume)?;

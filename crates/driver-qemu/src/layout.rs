@@ -5,6 +5,10 @@
 //! images/<sha256>-disk       the disk made of an image that guests cannot start from as it came, with the same beside it
 //! guests/<id>/guest.json     what must be known to take the guest away again; written first, removed last
 //! guests/<id>/disk.qcow2     its disk, over the image
+//! guests/<id>/earlier.qcow2  the same before it grew, until the resize is confirmed or reverted
+//! guests/<id>/rescue.qcow2   the disk that it starts from while it is rescued
+//! guests/<id>/memory         its memory while it is suspended
+//! guests/<id>/arriving.json  where it is received while it comes from another node; sent: that it has gone; tls/: the key of the move
 //! guests/<id>/config.iso     its config drive
 //! guests/<id>/hardware.json  its machine type, processor and the places of its cards, as they were at its first start
 //! guests/<id>/nvram.fd       the variables of its UEFI firmware, if it has that
@@ -234,6 +238,12 @@ impl GuestDir {
     pub(crate) fn disk(&self) -> PathBuf {
         self.join("disk.qcow2")
     }
+    pub(crate) fn earlier_disk(&self) -> PathBuf {
+        self.join("earlier.qcow2")
+    }
+    pub(crate) fn rescue_disk(&self) -> PathBuf {
+        self.join("rescue.qcow2")
+    }
     pub(crate) fn config(&self) -> PathBuf {
         self.join("config.iso")
     }
@@ -265,7 +275,9 @@ impl GuestDir {
         };
         for entry in entries {
             let entry = entry?;
-            if entry.file_name() != "guest.json" {
+            if entry.file_type()?.is_dir() {
+                std::fs::remove_dir_all(entry.path())?;
+            } else if entry.file_name() != "guest.json" {
                 std::fs::remove_file(entry.path())?;
             }
         }
@@ -335,6 +347,15 @@ pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     rename_synced(&fresh, path)
+}
+
+/// Removes a file durably, if it is there.
+pub(crate) fn forget(path: &Path) -> Result<(), DriverError> {
+    let removed = match std::fs::remove_file(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        removed => removed.and_then(|()| path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())),
+    };
+    removed.map_err(|error| failed(&format!("cannot remove {}", path.display()), &error))
 }
 
 /// Renames within one directory, durably.

@@ -78,10 +78,7 @@ impl Guests {
             Some(_) | None => {
                 self.end_loan(volume).await?;
                 self.check_file(volume).await?;
-                let port = PORTS.into_iter().find(|port| listen(*port).is_ok());
-                let port = port.ok_or_else(|| {
-                    DriverError::Failed(format!("no port from {} to {} is free", PORTS.start, PORTS.end - 1))
-                })?;
+                let port = free_port()?;
                 let lent = Lent { turn: loan.turn, key: key.clone(), node: loan.node.clone(), port };
                 self.layout.keep_lent(volume, &lent)?;
                 lent
@@ -247,9 +244,7 @@ impl Guests {
         let cannot = |error| unsure("cannot serve the volume", error);
         let listener = listen(lent.port).map_err(cannot_serve)?;
         let keys = tls::keep(&self.layout.volume(volume), &lent.key, self.root.then(|| user(volume)))?;
-        let added = running.monitor.send("add-fd", json!({}), Some(keys.into()), COMMAND).await.map_err(cannot)?;
-        let credentials = tls::credentials(CREDENTIALS, tls::End::Server, added["fd"].as_i64().unwrap_or(-1));
-        running.tell("object-add", credentials).await.map_err(cannot)?;
+        running.add_key(CREDENTIALS, tls::End::Server, keys).await.map_err(cannot)?;
         let named = json!({"fdname": LISTENER});
         running.monitor.send("getfd", named, Some(listener.into()), COMMAND).await.map_err(cannot)?;
         let address = json!({"type": "fd", "data": {"str": LISTENER}});
@@ -324,8 +319,14 @@ fn cannot_serve(error: std::io::Error) -> DriverError {
     failed("cannot serve the volume", &error)
 }
 
+/// The first port at which nothing is served or received.
+pub(crate) fn free_port() -> Result<u16, DriverError> {
+    let port = PORTS.into_iter().find(|port| listen(*port).is_ok());
+    port.ok_or_else(|| DriverError::Failed(format!("no port from {} to {} is free", PORTS.start, PORTS.end - 1)))
+}
+
 /// A socket for whoever can reach the node.
-fn listen(port: u16) -> std::io::Result<TcpListener> {
+pub(crate) fn listen(port: u16) -> std::io::Result<TcpListener> {
     let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
     // A host without IPv6 has the other kind only.
     TcpListener::bind(any).or_else(|_| TcpListener::bind(("0.0.0.0", port)))

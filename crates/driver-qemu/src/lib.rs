@@ -14,14 +14,16 @@
 //! - its disks: `prepare`, `images` and `evict`, `convert`, `disk`, `iso` (config drive), `layout`
 //! - disks that outlive it: `volumes`, `volume_data`, `volume_copies`, `drive` (pure), `plug`; `pools`, `ceph` and `full_pools` where other nodes
 //!   reach them too; `lend` and `tls` for guests of other nodes; `elsewhere`; `sealing` (encrypted ones)
+//! - what changes it: `remake`, `sleep`, `inside` (its own agent); what moves it: `send`, `arrive`, `migration`
 //! - its network: `net`
 //! - features of guests, for placement: `features`
 //! - this agent's part of a machine that several agents share: `share`
 //!
-//! Absent: any decision about which guests should run; migration.
+//! Absent: any decision about which guests should run, and where.
 
 mod accel;
 mod argv;
+mod arrive;
 mod cards;
 mod care;
 mod ceph;
@@ -38,10 +40,12 @@ mod guests;
 mod hardware;
 mod host;
 mod images;
+mod inside;
 mod iso;
 mod launch;
 mod layout;
 mod lend;
+mod migration;
 mod monitor;
 mod net;
 mod plug;
@@ -50,10 +54,13 @@ mod prepare;
 mod probe;
 mod process;
 mod qmp;
+mod remake;
 mod running;
 mod sealing;
 mod seats;
+mod send;
 mod share;
+mod sleep;
 mod smbios;
 mod start;
 mod tail;
@@ -71,8 +78,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    Capacity, Conversation, Data, Driver, DriverError, Found, GuestId, GuestSpec, ImageFormat, ImageSource, Loan,
-    NetworkId, NetworkState, Nic, Run, Seat, Stock, Volume, VolumeId, Watcher,
+    Capacity, Conversation, Data, Departure, DiskChange, Driver, DriverError, Found, GuestId, GuestSpec, ImageFormat,
+    ImageSource, Loan, NetworkId, NetworkState, Nic, Power, Progress, Reception, Run, Seat, Stock, Volume, VolumeId,
+    Watcher, Wish,
 };
 use world::World;
 
@@ -114,7 +122,6 @@ pub struct Config {
 /// The driver for real guests. Dropping it leaves every guest as it is.
 pub struct QemuDriver {
     guests: Arc<Guests>,
-    version: (u64, u64, u64),
 }
 
 impl QemuDriver {
@@ -135,7 +142,7 @@ impl QemuDriver {
         if let Err(error) = guests.learn_features().await {
             tracing::warn!(%error, "the node offers no features of processors and disks");
         }
-        Ok(QemuDriver { guests: Arc::new(guests), version })
+        Ok(QemuDriver { guests: Arc::new(guests) })
     }
 
     /// Removes the control groups of a guest that does not run; its next run makes them again. For taking a cell down:
@@ -157,7 +164,7 @@ impl Driver for QemuDriver {
         host::cpu_facts(&mut facts);
         facts.extend(host::booted().map(|booted| ("booted".to_owned(), booted.to_string())));
         self.guests.facts(&mut facts);
-        let (major, minor, micro) = self.version;
+        let (major, minor, micro) = self.guests.version;
         Capacity {
             vcpus: self.guests.share.vcpus(),
             memory_mib: self.guests.share.memory_mib(),
@@ -209,6 +216,51 @@ impl Driver for QemuDriver {
 
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError> {
         self.guests.pause(guest, paused).await
+    }
+
+    async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.guests.suspend(guest).await
+    }
+
+    async fn ensure_remade(
+        &self,
+        guest: &GuestSpec,
+        disk: &DiskChange,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError> {
+        self.guests.remake(guest, disk, images).await
+    }
+
+    async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError> {
+        layout::forget(&self.guests.layout.guest(guest).earlier_disk())
+    }
+
+    async fn hardware(&self, guest: GuestId) -> Result<String, DriverError> {
+        self.guests.hardware(guest)
+    }
+
+    async fn reception(&self, guest: GuestId) -> Result<Reception, DriverError> {
+        self.guests.reception(guest)
+    }
+
+    async fn ensure_sent(&self, guest: &GuestSpec, departure: &Departure) -> Result<(), DriverError> {
+        self.guests.send(guest, departure).await
+    }
+
+    fn steer(&self, guest: GuestId, seat: u64, wish: Wish) -> Progress {
+        self.guests.sending.steer(guest, seat, wish)
+    }
+
+    async fn ensure_staying(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
+        self.guests.stay(guest, power).await
+    }
+
+    async fn ensure_taken(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
+        self.guests.take_guest(guest, power).await
+    }
+
+    async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError> {
+        self.guests.set_password(guest, user, password).await
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {

@@ -59,6 +59,11 @@ pub(crate) trait Net: Send + Sync {
     /// The other end of a port of a network that was ensured.
     async fn plug(&self, nic: &Nic) -> Result<Card, DriverError>;
 
+    /// The same for a guest that is arriving: its port comes when it is taken.
+    async fn stand_by(&self, nic: &Nic) -> Result<Card, DriverError> {
+        self.plug(nic).await
+    }
+
     async fn unplug(&self, network: NetworkId, port: PortId) -> Result<(), DriverError>;
 
     /// The existing networks and ports.

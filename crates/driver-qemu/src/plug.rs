@@ -263,7 +263,7 @@ impl Running {
     }
 
     /// The names of all nodes.
-    async fn nodes(&self) -> Result<BTreeSet<String>, CommandError> {
+    pub(crate) async fn nodes(&self) -> Result<BTreeSet<String>, CommandError> {
         let all = self.tell("query-named-block-nodes", json!({"flat": true})).await?;
         let names = all.as_array().into_iter().flatten().filter_map(|node| node["node-name"].as_str());
         Ok(names.map(str::to_owned).collect())

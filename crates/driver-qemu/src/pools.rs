@@ -219,13 +219,19 @@ impl Guests {
         if running.tell("query-status", Value::Null).await.map_err(cannot)?["status"] != NOT_BEGUN {
             return Ok(());
         }
+        self.confirm_all(guest, running).await?;
+        running.tell("cont", Value::Null).await.map_err(cannot).map(drop)
+    }
+
+    /// [`Guests::confirm`] for all volumes of a guest.
+    pub(crate) async fn confirm_all(&self, guest: GuestId, running: &Running) -> Result<(), DriverError> {
         let kept = Kept::read(&self.layout.guest(guest))?;
         for volume in kept.map_or(Vec::new(), |kept| kept.volumes()) {
             if let Some(by) = self.layout.elsewhere(volume)? {
                 self.confirm(running, volume, &by).await?;
             }
         }
-        running.tell("cont", Value::Null).await.map_err(cannot).map(drop)
+        Ok(())
     }
 
     /// Makes sure that a volume which QEMU has opened is the guest's own, before that gets at it. QEMU locks it for that: who takes it later

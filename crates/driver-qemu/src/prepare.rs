@@ -8,13 +8,13 @@ use std::time::Duration;
 use driver::hardware::Firmware;
 use driver::{DriverError, GuestId, GuestSpec, ImageSource, Nic, content_path};
 
-use crate::argv;
 use crate::guests::Guests;
 use crate::hardware::{self, Kept};
 use crate::images::{FREE_BYTES_MIN, room_for};
 use crate::iso;
 use crate::layout::{GuestDir, GuestRecord, PortRecord, failed, write_whole};
 use crate::share::Choice;
+use crate::{argv, arrive};
 
 /// The users under which guests run: no account has such a number.
 pub(crate) const USERS_FIRST: u32 = 2_000_000_000;
@@ -29,13 +29,20 @@ impl Guests {
         spec: &GuestSpec,
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
-        let dir = self.layout.guest(spec.id);
+        let (dir, spec) = (self.layout.guest(spec.id), &*arrive::as_run(spec));
         let cannot = |error: std::io::Error| failed("cannot prepare the guest", &error);
         std::fs::create_dir_all(dir.path()).map_err(cannot)?;
+        if dir.disk().exists() && dir.record()?.is_some_and(|record| record.image != spec.image.sha256) {
+            let text = "the guest's disk was made of another image, by a rebuild that failed: rebuild it again";
+            return Err(DriverError::Refused(text.into()));
+        }
         self.record(&dir, spec).await?;
         // If this is not enough, what does not fit says so.
         self.make_room(room_for(&spec.image).saturating_add(FREE_BYTES_MIN))?;
         let wanted = hardware::wanted(spec)?;
+        if let Some(kept) = spec.arrival().map(arrive::hardware_of).transpose()?.flatten() {
+            kept.write(&dir)?;
+        }
         // One that has a disk and no record was made by an earlier release, and gets its record at its next start.
         if !dir.disk().exists() && Kept::read(&dir)?.is_none() {
             Kept::fresh(&self.tools, &wanted, &self.processor).await?.write(&dir)?;
@@ -43,7 +50,13 @@ impl Guests {
         if wanted.firmware == Firmware::Uefi {
             hardware::ensure_nvram(&dir)?;
         }
-        if spec.root_volume().is_none() {
+        if let Some(image) = &spec.rescue {
+            let base = self.images.ensure(image, images, &self.tools).await?;
+            self.tools.ensure_overlay(&dir.rescue_disk(), &base, image, 0).await?;
+        }
+        if spec.is_flat {
+            self.tools.ensure_flat(&dir.disk(), &spec.image, spec.disk_gib).await?;
+        } else if spec.has_disk() {
             let base = self.images.ensure(&spec.image, images, &self.tools).await?;
             self.tools.ensure_overlay(&dir.disk(), &base, &spec.image, spec.disk_gib).await?;
         }

@@ -54,7 +54,7 @@ impl Guests {
 
 impl Running {
     /// Hands QEMU one end of a new pair of sockets under this name, and returns the other.
-    async fn hand_over(&self, name: &str) -> Result<UnixStream, DriverError> {
+    pub(crate) async fn hand_over(&self, name: &str) -> Result<UnixStream, DriverError> {
         let cannot = |error: std::io::Error| failed("cannot connect to the guest", &error);
         let (own, its) = Pair::pair().map_err(cannot)?;
         own.set_nonblocking(true).map_err(cannot)?;

@@ -20,7 +20,7 @@ use crate::monitor;
 use crate::net::Card;
 use crate::process::Process;
 use crate::tail::Stream;
-use crate::tls;
+use crate::{sleep, tls};
 
 /// One start.
 pub(crate) struct Start<'a> {
@@ -74,8 +74,10 @@ impl Start<'_> {
             let opened = File::options().read(true).write(write).open(path);
             opened.map(OwnedFd::from).map_err(|error| failed(&format!("cannot open {}", path.display()), &error))
         };
-        if spec.root_volume().is_none() {
+        if spec.has_disk() {
             descriptors.push((open(&self.dir.disk(), true)?, fd::DISK));
+        }
+        if spec.has_disk() && !spec.is_flat {
             descriptors.push((open(self.base, false)?, fd::BASE));
         }
         if self.config_drive {
@@ -126,6 +128,14 @@ impl Start<'_> {
                 None => None,
             });
         }
+        let mut rescue = None;
+        if let Some(image) = &spec.rescue {
+            descriptors.push((open(&self.dir.rescue_disk(), true)?, next));
+            descriptors.push((open(&self.layout.base(image), false)?, next + 1));
+            (rescue, next) = (Some((next, next + 1)), next + 2);
+            // The disk that rescues it is to be its first, and nothing of this start is kept.
+            self.kept.slots.clear();
+        }
         let key = match &self.ceph {
             Some((_, key)) => {
                 descriptors.push((in_memory(key).map_err(|error| failed("cannot hand over a key", &error))?, next));
@@ -143,13 +153,15 @@ impl Start<'_> {
             volumes,
             secrets,
             key,
+            rescue,
+            awaits_memory: spec.arrival().is_some() || sleep::is_asleep(self.dir),
         };
         self.kept.keep_volumes(|id| spec.volumes.iter().any(|volume| volume.id == id));
         self.kept.keep_cards(|port| spec.nics.iter().any(|nic| nic.port == port));
         let argv = argv::argv(&plan, &mut self.kept);
         self.kept.check()?;
         // Written before the process is there: killed in between, the next start finds what it would have chosen.
-        if Kept::read(self.dir)?.as_ref() != Some(&self.kept) {
+        if rescue.is_none() && Kept::read(self.dir)?.as_ref() != Some(&self.kept) {
             self.kept.write(self.dir)?;
         }
         let limits = Limits::of(spec.vcpus, spec.memory_mib, self.accel);

@@ -20,6 +20,10 @@ use crate::{Acceleration, Config, Networking, Share, Tools};
 pub(crate) fn spec() -> GuestSpec {
     let id = |text: &str| text.parse().expect("a UUID");
     GuestSpec {
+        seat: 0,
+        stand: <_>::default(),
+        rescue: None,
+        is_flat: false,
         id: id("6d1f3c58-5a1c-4c9b-8f0e-0a5d1c2b3e4f"),
         name: "one".into(),
         vcpus: 1,
@@ -104,6 +108,8 @@ pub(crate) fn kept() -> Kept {
 pub(crate) fn plan(spec: &GuestSpec) -> Plan<'_> {
     let cards = vec![Behind::Tap(fd::TAPS)];
     Plan {
+        rescue: None,
+        awaits_memory: false,
         spec,
         wanted: Hardware::default(),
         run: Run(7),

@@ -1,4 +1,4 @@
-//! The encryption between a node that lends a volume and the guest elsewhere that has it: TLS, with a key that both know.
+//! The encryption between two nodes, for a volume that is lent or a guest that moves: TLS, with a key that both know.
 //!
 //! QEMU reads the key from a directory. It gets that as a descriptor, since it can reach no path below the agent's own directory.
 
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::layout::{failed, write_whole};
 
+const DIR: &str = "tls";
 const USER: &str = "mainstay";
 /// GnuTLS would choose the cipher that costs most where processors can do AES.
 const PRIORITY: &str = "NORMAL:-CHACHA20-POLY1305";
@@ -35,9 +36,10 @@ pub(crate) enum End {
 
 /// Keeps `key` in a directory in `dir`, which only `user` can read, and opens that.
 pub(crate) fn keep(dir: &Path, key: &str, user: Option<u32>) -> Result<File, DriverError> {
-    let dir = dir.join("tls");
+    let dir = dir.join(DIR);
     let kept = || {
         std::fs::create_dir_all(&dir)?;
+        std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o700))?;
         for (name, text) in [("keys.psk", format!("{USER}:{key}\n")), ("dh-params.pem", GROUP.to_owned())] {
             let path = dir.join(name);
             if std::fs::read(&path).ok().as_deref() != Some(text.as_bytes()) {
@@ -46,11 +48,10 @@ pub(crate) fn keep(dir: &Path, key: &str, user: Option<u32>) -> Result<File, Dri
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o400))?;
             give(&path, user)?;
         }
-        std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(0o500))?;
         give(&dir, user)?;
         File::open(&dir)
     };
-    kept().map_err(|error| failed("cannot keep the key of a volume", &error))
+    kept().map_err(|error| failed("cannot keep a key", &error))
 }
 
 fn give(path: &Path, user: Option<u32>) -> std::io::Result<()> {
@@ -71,4 +72,11 @@ pub(crate) fn credentials(name: &str, end: End, descriptor: i64) -> Value {
         credentials["username"] = USER.into();
     }
     credentials
+}
+
+/// The same for `qemu-img` as a client, with the key that was kept in `dir`.
+pub(crate) fn credentials_in(name: &str, dir: &str) -> String {
+    let mut credentials = credentials(name, End::Client, 0);
+    credentials["dir"] = format!("{dir}/{DIR}").into();
+    credentials.to_string()
 }

@@ -143,8 +143,13 @@ impl Guests {
         // Refuses a volume that is open elsewhere or damaged.
         self.tools.volume_bytes(&path).await?;
         self.tools.check_volume(&path).await?;
+        self.copy_whole(&path, into).await
+    }
+
+    /// Copies a file that nobody writes to.
+    pub(crate) async fn copy_whole(&self, from: &Path, into: &Path) -> Result<(), DriverError> {
         let mut command = tokio::process::Command::new(COPY);
-        command.args(["--reflink=auto", "--sparse=auto", "--"]).args([&path, into]);
+        command.args(["--reflink=auto", "--sparse=auto", "--"]).args([from, into]);
         command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
         let output = command.output().await.map_err(|error| missing(Path::new(COPY), &error))?;
         if output.status.success() {
@@ -152,9 +157,9 @@ impl Guests {
         }
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         if said.contains("No space left on device") {
-            return Err(DriverError::Refused("cannot copy the volume: no space left on the node's disk".into()));
+            return Err(DriverError::Refused("cannot copy the disk: no space left on the node's disk".into()));
         }
-        Err(DriverError::Failed(format!("cannot copy the volume: {said}")))
+        Err(DriverError::Failed(format!("cannot copy the disk: {said}")))
     }
 }
 

@@ -14,10 +14,11 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 pub use node_spec::{
-    Beyond, CEPH, CONTENTS_MAX, Data, Direction, Documents, ENCRYPTION, Encryption, FloatingAddress, Found, Gateway,
-    GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageRef, Lender, Loan, NetworkId, NetworkSpec,
-    NetworkState, Nic, Observed, Place, PortId, PortState, Protocol, Remote, Revised, RouterBeyond, RouterState, Rule,
-    Run, Stock, Subnet, Underlay, Volume, VolumeId, across, content_path, hardware, network, port, router,
+    Arrival, Beyond, CEPH, CONTENTS_MAX, Data, Departure, Direction, DiskChange, Documents, ENCRYPTION, Encryption,
+    FloatingAddress, Found, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageRef, Lender,
+    Loan, Move, NetworkId, NetworkSpec, NetworkState, Nic, Observed, Place, PortId, PortState, Power, Progress,
+    Protocol, Reception, Refit, Remote, Revised, RouterBeyond, RouterState, Rule, Run, Stand, Stock, Subnet, Underlay,
+    Volume, VolumeId, Wish, across, content_path, hardware, network, port, router,
 };
 
 /// Why a run ended.
@@ -154,10 +155,12 @@ pub trait Driver: Send + Sync {
     /// Makes disk, config drive and ports of a guest. Its networks have been ensured. Does not start it.
     async fn ensure_prepared(&self, guest: &GuestSpec, images: &dyn ImageSource) -> Result<(), DriverError>;
 
-    /// Makes sure that the guest runs, as its run number `run`. A guest that runs already under this number is left.
+    /// Makes sure that the guest runs, as its run number `run`. A guest that runs already under this number is left. One that
+    /// was suspended goes on from there. One that is arriving is held, and waits for its disks and its memory.
     async fn ensure_running(&self, guest: &GuestSpec, run: Run) -> Result<(), DriverError>;
 
-    /// Makes sure that the guest does not run. `graceful`: ask its system first and wait as long as given.
+    /// Makes sure that the guest does not run. `graceful`: ask its system first and wait as long as given. The memory of one that
+    /// was suspended is dropped.
     async fn ensure_stopped(&self, guest: GuestId, graceful: Option<std::time::Duration>) -> Result<(), DriverError>;
 
     /// Holds or releases the virtual processors of a running guest.
@@ -165,6 +168,42 @@ pub trait Driver: Send + Sync {
 
     /// Removes all that exists of the guest on this node; it does not run.
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// Keeps the memory of a running guest on the disk, and stops it. If that fails, the guest goes on.
+    async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// Changes the disk of a guest that does not run, for what the guest is to be. The next start makes what is missing.
+    async fn ensure_remade(
+        &self,
+        guest: &GuestSpec,
+        disk: &DiskChange,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError>;
+
+    /// Drops what was kept of a guest's disk before that grew.
+    async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError>;
+
+    /// What the driver of another node must know of a guest's hardware to receive it.
+    async fn hardware(&self, guest: GuestId) -> Result<String, DriverError>;
+
+    /// Where a guest that is arriving is received.
+    async fn reception(&self, guest: GuestId) -> Result<Reception, DriverError>;
+
+    /// Sends a guest's disks, and its memory if it runs. When this has returned without an error, the destination has all of it, and the
+    /// guest is held here.
+    async fn ensure_sent(&self, guest: &GuestSpec, departure: &Departure) -> Result<(), DriverError>;
+
+    /// How far the guest is sent that is to have `seat`. May be called beside [`Driver::ensure_sent`], which sees to the wish.
+    fn steer(&self, guest: GuestId, seat: u64, wish: Wish) -> Progress;
+
+    /// Ends whatever was begun to send a guest, and lets it stand as told if it is still there.
+    async fn ensure_staying(&self, guest: GuestId, power: Power) -> Result<(), DriverError>;
+
+    /// Lets a guest that has arrived stand as told if it is still there. Nothing is received for it any more.
+    async fn ensure_taken(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError>;
+
+    /// Has the agent inside a running guest set the password of a user.
+    async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError>;
 
     /// From now on this key opens an encrypted volume here. It is never written to a disk, so it is told anew with each order.
     fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError>;

@@ -62,6 +62,12 @@ pub fn kept(id: ImageId, format: DiskFormat, now: Wall) -> Image {
     }
 }
 
+/// An image that its owner has no more. Its data stays for as long as others need it.
+pub fn given_up(image: Image, now: Wall) -> Image {
+    let (owner, visibility) = (Project::new(NOBODY), Visibility::Private);
+    Image { owner, visibility, hidden: true, members: BTreeMap::new(), updated: now, ..image }
+}
+
 /// Whether an image is kept for others.
 pub(crate) fn is_kept(image: &Image) -> bool {
     image.owner.as_str() == NOBODY

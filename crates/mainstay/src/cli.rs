@@ -13,6 +13,7 @@ mod down;
 mod events;
 mod init;
 mod join;
+mod maintenance;
 mod manual;
 mod names;
 mod question;
@@ -51,7 +52,10 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Down(down) => down::run(&down),
         Command::Status(asked) => ask::run(&asked, Question::Status),
         Command::Work(work) => ask::run(&work.ask, work.question.into()),
-        Command::Node(node) => ask::run(&node.ask, node.question.into()),
+        Command::Node(node) => match node.command {
+            args::NodesCommand::Question(question) => ask::run(&node.ask, question.into()),
+            args::NodesCommand::Maintenance(asked) => return maintenance::run(&node.ask, asked),
+        },
         Command::Reservation(held) => ask::run(&held.ask, held.question.into()),
         Command::Audit(audit) => return ask::audit(&audit),
         Command::Why(why) => ask::run(&why.ask, Question::Placements(PlacementsQuestion::Why(why.server))),

@@ -6,6 +6,7 @@
 pub mod agents;
 pub mod control;
 pub mod etcd_store;
+mod fencing;
 pub mod logs;
 pub mod membership;
 pub mod options;

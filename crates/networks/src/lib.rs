@@ -78,8 +78,8 @@ pub use scope::AddressScope;
 pub use seats::Seats;
 pub use segment::Segment;
 pub use server::{
-    PortRequest, Released, ServerNeeds, check_requests, claim_ports, default_network, further_port, ports_of,
-    release_port, release_ports, rename_ports, renew_others, return_ports, server_ports,
+    PortRequest, Released, ServerNeeds, bind_ports, check_requests, claim_ports, default_network, further_port,
+    ports_of, release_port, release_ports, rename_ports, renew_others, return_ports, server_ports,
 };
 pub use standard::Standard;
 pub use subnet::{Ipv6Mode, Subnet};

@@ -225,6 +225,25 @@ pub fn rename_ports(reader: &Reader<'_>, server: GuestId, [old, new]: [&str; 2],
     Ok(txn)
 }
 
+/// Binds those ports of a server to `node`, in `zone`, that are not yet: as many as a transaction of `room` operations holds.
+pub fn bind_ports(
+    reader: &Reader<'_>,
+    server: GuestId,
+    (node, zone): (Option<&str>, &str),
+    (room, now): (usize, Wall),
+) -> Result<Txn, NetError> {
+    let mut txn = Txn::new();
+    let elsewhere = ports_of(reader, server)?.into_iter().filter(|(port, _)| port.node() != node);
+    for (mut port, revision) in elsewhere.take(room / 2) {
+        if let Holder::Server { node: bound, zone: of_it, .. } = &mut port.holder {
+            (*bound, *of_it) = (node.map(str::to_owned), zone.to_owned());
+        }
+        port.standard.touch(now);
+        txn.replace(port.key(), revision, port.encode());
+    }
+    Ok(txn)
+}
+
 /// Ports that a server has let go of.
 #[derive(Clone, Debug, Default)]
 pub struct Released {

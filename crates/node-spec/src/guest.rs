@@ -4,6 +4,7 @@ use proto::agent::v1 as message;
 
 use crate::hardware::Words;
 use crate::message::{Result, Unreadable, all, bytes, id, small, unreadable};
+use crate::moves::{Arrival, Stand};
 use crate::network::NetworkId;
 use crate::port::PortId;
 use crate::volume::Volume;
@@ -91,9 +92,33 @@ pub struct GuestSpec {
     pub hardware: Words,
     /// Its volumes, in the order in which they came.
     pub volumes: Vec<Volume>,
+    /// The revision at which it was decided that it runs on this node; 0: it was first built here.
+    pub seat: u64,
+    /// Where it is in a move.
+    pub stand: Stand,
+    /// The image from which it starts instead, with its own disk beside that.
+    pub rescue: Option<ImageRef>,
+    /// Whether its disk stands alone: the image under it is not to be had any more.
+    pub is_flat: bool,
 }
 
+/// In place of the hash of an image where a guest has no disk of its own: nodes of earlier releases want one.
+pub const NO_HASH: &str = "0000000000000000000000000000000000000000000000000000000000000000";
+
 impl GuestSpec {
+    /// Whether it has a disk of its own.
+    pub fn has_disk(&self) -> bool {
+        self.root_volume().is_none() && self.image.sha256 != NO_HASH
+    }
+
+    /// What is known of the move by which it comes, while it may not run.
+    pub fn arrival(&self) -> Option<&Arrival> {
+        match &self.stand {
+            Stand::Arriving(arrival) => Some(arrival),
+            Stand::Here | Stand::Left(_) => None,
+        }
+    }
+
     /// The volume that it boots from, if it has no disk of its own.
     pub fn root_volume(&self) -> Option<&Volume> {
         self.volumes.iter().find(|volume| volume.is_root)
@@ -113,11 +138,15 @@ pub fn content_path(number: usize) -> String {
 const HAS_CONTENTS: &str = "contents";
 /// The same for volumes.
 const HAS_VOLUMES: &str = "volumes";
+/// The same for a guest that moves or has moved, or is rescued.
+const HAS_CHANGED: &str = "changed";
 
 impl From<&GuestSpec> for message::GuestSpec {
     fn from(spec: &GuestSpec) -> message::GuestSpec {
         let mut hardware = spec.hardware.clone();
-        let lacked = [(HAS_CONTENTS, spec.contents.is_empty()), (HAS_VOLUMES, spec.volumes.is_empty())];
+        let is_plain = spec.stand == Stand::Here && spec.rescue.is_none() && !spec.is_flat;
+        let lacked =
+            [(HAS_CONTENTS, spec.contents.is_empty()), (HAS_VOLUMES, spec.volumes.is_empty()), (HAS_CHANGED, is_plain)];
         let present = lacked.into_iter().filter(|(_, is_empty)| !is_empty);
         hardware.extend(present.map(|(name, _)| (name.to_owned(), "true".to_owned())));
         message::GuestSpec {
@@ -135,6 +164,10 @@ impl From<&GuestSpec> for message::GuestSpec {
             hardware,
             contents: spec.contents.iter().map(|content| content.clone().into()).collect(),
             volumes: spec.volumes.iter().map(Into::into).collect(),
+            seat: spec.seat,
+            stand: (&spec.stand).into(),
+            rescue: spec.rescue.as_ref().map(Into::into),
+            is_flat: spec.is_flat,
         }
     }
 }
@@ -142,7 +175,7 @@ impl From<&GuestSpec> for message::GuestSpec {
 impl TryFrom<message::GuestSpec> for GuestSpec {
     type Error = Unreadable;
     fn try_from(mut spec: message::GuestSpec) -> Result<GuestSpec> {
-        spec.hardware.retain(|name, _| name != HAS_CONTENTS && name != HAS_VOLUMES);
+        spec.hardware.retain(|name, _| ![HAS_CONTENTS, HAS_VOLUMES, HAS_CHANGED].contains(&name.as_str()));
         if spec.contents.len() > CONTENTS_MAX {
             return Err(unreadable(format!("{} contents of one guest", spec.contents.len())));
         }
@@ -161,6 +194,10 @@ impl TryFrom<message::GuestSpec> for GuestSpec {
             hardware: spec.hardware,
             contents: spec.contents.into_iter().map(Into::into).collect(),
             volumes: all(spec.volumes)?,
+            seat: spec.seat,
+            stand: spec.stand.map(TryInto::try_into).transpose()?.unwrap_or_default(),
+            rescue: spec.rescue.map(TryInto::try_into).transpose()?,
+            is_flat: spec.is_flat,
         })
     }
 }

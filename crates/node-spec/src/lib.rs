@@ -5,6 +5,7 @@
 //! field of the message and a field of the type; what an earlier release has sent or stored lacks it and reads as its default.
 //!
 //! - [`guest`]: a guest, with its image and cards; [`hardware`]: what it is given beyond its size.
+//! - [`refit`]: a guest that becomes another; [`moves`]: one that goes to another node.
 //! - [`volume`]: a disk that outlives the guests that have it.
 //! - [`network`], [`port`], [`rule`], [`group`]: networks in parts, because these change apart. What one more server costs does not
 //!   grow with those that are there.
@@ -19,9 +20,11 @@ pub mod group;
 pub mod guest;
 pub mod hardware;
 mod message;
+pub mod moves;
 pub mod network;
 pub mod orders;
 pub mod port;
+pub mod refit;
 pub mod router;
 pub mod rule;
 #[cfg(test)]
@@ -33,11 +36,13 @@ use std::sync::Arc;
 pub use across::{Place, Places, Underlay};
 pub use found::{Found, Observed, Run, Stock};
 pub use group::{GroupId, GroupState};
-pub use guest::{CONTENTS_MAX, GuestId, GuestSpec, ImageFormat, ImageRef, Nic, content_path};
+pub use guest::{CONTENTS_MAX, GuestId, GuestSpec, ImageFormat, ImageRef, NO_HASH, Nic, content_path};
 pub use hardware::Hardware;
 pub use message::Unreadable;
+pub use moves::{Arrival, Departure, Move, Power, Progress, Reception, Stand, Wish};
 pub use network::{Beyond, NetworkId, NetworkSpec, NetworkState, RouterBeyond, RouterLeg, Subnet};
 pub use port::{AllowedPair, Documents, PortId, PortState};
+pub use refit::{DiskChange, Refit};
 pub use router::{FloatingAddress, Gateway, RouterState};
 pub use rule::{Direction, Protocol, Remote, Rule};
 pub use volume::{CEPH, Data, ENCRYPTION, Encryption, Lender, Loan, Volume, VolumeId};

@@ -10,11 +10,13 @@ pub const FACT: &str = "orders";
 pub enum Level {
     /// Volumes that are read-only, that get the data of a snapshot back, or that become images before they have data.
     Volumes = 1,
+    /// Guests that change and move; and that none is started after a boot before a coordinator has said that it is still the node's.
+    Moves = 2,
 }
 
 impl Level {
     /// That of this release.
-    pub const OWN: Level = Level::Volumes;
+    pub const OWN: Level = Level::Moves;
 
     /// The value of the fact.
     pub fn word(self) -> String {

@@ -14,6 +14,9 @@ pub trait Guests: Send + Sync {
     /// again.
     async fn report(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<UnknownGuest>, String>;
 
+    /// Those of these guests of `node` whose servers have started elsewhere, or are about to.
+    async fn elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String>;
+
     /// Keeps the encrypted password that a guest on `node` has posted. `Err`: it may be kept or not; try again.
     async fn keep_password(&self, node: &str, guest: GuestId, password: &str) -> Result<PasswordOutcome, String>;
 }

@@ -99,9 +99,13 @@ impl NodesService for Service {
             return Err(rpc::Error::no(reason).into());
         }
         if let Enrolment::KnownLife(known) = enrol::enrol(world, view, settings, &node, &told).await.map_err(not_now)? {
-            let asked = wire::AttendResponse { coordinator: coordinator.clone(), known_life: Some(known), generation };
+            let (coordinator, elsewhere) = (coordinator.clone(), Vec::new());
+            let asked = wire::AttendResponse { coordinator, known_life: Some(known), generation, elsewhere };
             return Ok(Response::new(Box::pin(futures_util::stream::once(std::future::ready(Ok(asked))))));
         }
+        // After its new life is on record: that ends a fence, so no further server leaves it unasked.
+        let elsewhere = guests.elsewhere(&node, &told.guests).await.map_err(not_now)?;
+        let elsewhere = elsewhere.iter().map(|guest| guest.as_uuid().as_bytes().to_vec().into()).collect();
         let unknown = guests.report(&node, &told.guests).await.map_err(not_now)?;
         for guest in &unknown {
             tracing::warn!(
@@ -116,7 +120,8 @@ impl NodesService for Service {
             share::again(world, view, settings, &node).await;
         }
         tracing::info!(node, endpoint = told.endpoint, guests = told.guests.len(), "a node attends");
-        let welcome = Some(wire::AttendResponse { coordinator: coordinator.clone(), known_life: None, generation });
+        let welcome =
+            Some(wire::AttendResponse { coordinator: coordinator.clone(), known_life: None, generation, elsewhere });
         let stream = AttendanceStream { welcome, attendance: Arc::clone(attendance), node, number };
         Ok(Response::new(Box::pin(stream)))
     }

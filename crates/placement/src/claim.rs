@@ -154,7 +154,9 @@ impl Record for Claim {
     }
 
     fn from_stored(stored: stored::Claim) -> Result<Claim, String> {
-        let first = stored::Take { provider: stored.provider, resources: stored.resources };
+        // A resize on one node holds only the difference of two sizes, which may be nothing.
+        let is_empty = stored.provider.is_empty() && stored.resources.is_empty();
+        let first = (!is_empty).then_some(stored::Take { provider: stored.provider, resources: stored.resources });
         let take = |take: stored::Take| Ok((ProviderId::from_uuid(provider::uuid(&take.provider)?), take.resources));
         Ok(Claim {
             consumer: ConsumerId::from_uuid(provider::uuid(&stored.consumer)?),
@@ -163,7 +165,7 @@ impl Record for Claim {
                 true => Holder::Consumer,
                 false => Holder::Work(TakerId::from_uuid(provider::uuid(&stored.work)?)),
             },
-            takes: std::iter::once(first).chain(stored.further).map(take).collect::<Result<_, String>>()?,
+            takes: first.into_iter().chain(stored.further).map(take).collect::<Result<_, String>>()?,
             project: stored.project,
             user: stored.user,
             kind: if stored.consumer_type.is_empty() { INSTANCE.to_owned() } else { stored.consumer_type },
@@ -361,6 +363,44 @@ pub fn pass_on(reader: &Reader<'_>, from: ConsumerId, to: &Claim, txn: &mut Txn)
     txn.remove(claim.key(), revision);
     txn.create(to.key(), Claim { takes: claim.takes.clone(), ..to.clone() }.encode());
     Ok(Some(claim))
+}
+
+/// Adds to `txn` that `first` has what is taken for `second`, and the other way round; no counter moves. With `needed`, both are on one
+/// node: then `first` has so much of what both have together, and `second` the rest.
+///
+/// # Errors
+/// If a claim cannot be read.
+pub fn exchange(
+    reader: &Reader<'_>,
+    (first, second): (ConsumerId, ConsumerId),
+    needed: Option<&BTreeMap<ResourceClass, u64>>,
+    txn: &mut Txn,
+) -> Result<(), DecodeError> {
+    let (Some((mut first, one)), Some((mut second, other))) =
+        (reader.get::<Claim>(&first)?, reader.get::<Claim>(&second)?)
+    else {
+        return Ok(());
+    };
+    std::mem::swap(&mut first.takes, &mut second.takes);
+    if let Some(needed) = needed {
+        let mut lacking = needed.clone();
+        let both = [std::mem::take(&mut second.takes), std::mem::take(&mut first.takes)];
+        for (provider, resources) in both.into_iter().flatten() {
+            for (class, amount) in resources {
+                let own = lacking.get(&class).map_or(0, |lacking| amount.min(*lacking));
+                lacking.entry(class.clone()).and_modify(|lacking| *lacking -= own);
+                for (claim, part) in [(&mut first, own), (&mut second, amount - own)] {
+                    if part > 0 {
+                        *claim.takes.entry(provider).or_default().entry(class.clone()).or_default() += part;
+                    }
+                }
+            }
+        }
+    }
+    for (claim, revision) in [(first, one), (second, other)] {
+        txn.replace(claim.key(), revision, Claim { changes: claim.changes + 1, ..claim }.encode());
+    }
+    Ok(())
 }
 
 /// Adds to `txn` that whatever is taken for `consumer` is returned. Returns the claim, or nothing if there is none.

@@ -3,6 +3,7 @@
 //! [`Servers`] decides on the newest state and commits. What can be asked of it stands in a file for each subject:
 //!
 //! - `create`, with `request`, `resolve`, `cards`, `disks` and `files` for what it names; `power`, `delete`, `update`: servers.
+//! - `changes`: servers that become others. `moves`: servers that go to other hosts. `nodes`: hosts that all leave.
 //! - [`flavors`], [`keypairs`], [`groups`]: what servers refer to. [`limits`]: what a project may have. [`reservations`]:
 //!   capacity that is held for servers to come. `volumes`, `ports`: disks and network cards that come to servers and leave them.
 //!   `copies`: what is made of volumes; `revert`: the way back. `transfers`: volumes that go to other projects. `consoles`: tickets for them.
@@ -11,6 +12,7 @@
 mod access;
 pub(crate) mod backups;
 mod cards;
+pub(crate) mod changes;
 pub(crate) mod charge;
 mod consoles;
 mod copies;
@@ -23,6 +25,8 @@ pub mod flavors;
 pub mod groups;
 pub mod keypairs;
 pub mod limits;
+pub(crate) mod moves;
+mod nodes;
 mod ports;
 mod power;
 mod request;
@@ -47,9 +51,12 @@ use telemetry::Cx;
 pub(crate) use access::changeable;
 pub use access::visible;
 pub use cards::CARDS_MAX;
+pub use changes::{Rebuild, ServerChange};
 pub use charge::GROUP_MEMBERS;
 pub use copies::{NewCopy, NewSnapshot};
 pub use error::AcceptError;
+pub use moves::NewMove;
+pub use nodes::DRAINED;
 pub use ports::{NewCard, is_coming};
 pub use power::ServerAction;
 pub use request::{CardRequest, DiskRequest, NewServer, VolumeRequest, VolumeSource};
@@ -163,21 +170,40 @@ impl Rides for Servers {
     }
 }
 
+/// An operation of the first version that is never given up, with this id and this owner.
+pub(crate) fn accept_for(
+    reader: &Reader<'_>,
+    (id, owner): (WorkId, String),
+    (kind, subject): (&'static str, String),
+    input: &[u8],
+) -> Accept {
+    Accept {
+        id,
+        kind,
+        version: operation::VERSION,
+        subject,
+        input: input.to_vec().into(),
+        budget: operation::FOR_EVER,
+        life: coordinator::name::present(reader, &owner),
+        generation: reader.revision().generation(),
+        owner,
+    }
+}
+
 fn note_action(cx: &Cx, caller: &Caller, server: &Server, action: &str, txn: &mut Txn) {
-    let request_id = cx.request().map(|request| request.to_string()).unwrap_or_default();
-    let action = Action {
-        server: server.id,
-        request_id,
-        action: action.to_owned(),
-        user: caller.user_id.to_string(),
-        project: caller.project.as_ref().map(|project| project.id.to_string()).unwrap_or_default(),
-        start: cx.world().wall(),
-        finish: None,
-        message: None,
-        steps: Vec::new(),
-        trace: cx.trace(),
-    };
+    let action = asked_by(cx, caller, server, action);
     txn.put(action.key(), action.encode());
+}
+
+/// The same for what is done with this commit.
+fn note_done(cx: &Cx, caller: &Caller, server: &Server, action: &str, txn: &mut Txn) {
+    let action = Action { finish: Some(cx.world().wall()), ..asked_by(cx, caller, server, action) };
+    txn.put(action.key(), action.encode());
+}
+
+fn asked_by(cx: &Cx, caller: &Caller, server: &Server, action: &str) -> Action {
+    let project = caller.project.as_ref().map(|project| project.id.to_string()).unwrap_or_default();
+    Action { user: caller.user_id.to_string(), project, ..Action::begun(cx, server, action) }
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use coordinator::StepTime;
 use proto::compute::state::v1 as stored;
 use store::{About, Key, KeyRange, Record, WrittenBy};
-use telemetry::TraceId;
+use telemetry::{Cx, TraceId};
 use world::Wall;
 
 use crate::fields::{bytes, given, uuid};
-use crate::server::ServerId;
+use crate::server::{Server, ServerId};
 
 /// Finds actions by request id.
 pub const BY_REQUEST: &str = "action by request";
@@ -56,6 +56,22 @@ pub struct Action {
 }
 
 impl Action {
+    /// What the request behind `cx` asks of `server`, in no user's name.
+    pub(crate) fn begun(cx: &Cx, server: &Server, action: &str) -> Action {
+        Action {
+            server: server.id,
+            request_id: cx.request().map(|request| request.to_string()).unwrap_or_default(),
+            action: action.to_owned(),
+            user: String::new(),
+            project: server.project.to_string(),
+            start: cx.world().wall(),
+            finish: None,
+            message: None,
+            steps: Vec::new(),
+            trace: cx.trace(),
+        }
+    }
+
     /// All actions of `server`.
     pub fn of(server: ServerId) -> KeyRange {
         KeyRange::prefix(format!("{}{server}/", Action::TABLE).as_bytes())

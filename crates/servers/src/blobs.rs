@@ -21,8 +21,9 @@ use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Volume};
 
 use crate::location::{self, BY_NODE};
-use crate::operation::{BOOT, SNAPSHOT, VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
+use crate::operation::{BOOT, CHANGE, MOVE, SHELVE, SNAPSHOT, VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_UPLOAD};
 use crate::server::Server;
+use proto::compute::state::v1 as stored;
 
 struct Service {
     images: Arc<Images>,
@@ -94,7 +95,10 @@ impl BlobsService for Service {
 /// volume is getting its data there.
 fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
     let placed = reader.by::<Server>(BY_NODE, node).filter_map(Result::ok);
-    if placed.into_iter().any(|(server, _)| server.content.sha256 == sha256) {
+    if placed
+        .into_iter()
+        .any(|(server, _)| [Some(server.content), server.rescue].iter().flatten().any(|it| it.sha256 == sha256))
+    {
         return true;
     }
     // Works are few; servers without a node may be many, and so may volumes.
@@ -110,7 +114,17 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
             return volume(&work.subject).is_some_and(|volume| starts(&volume))
                 && exporter(reader, &work).as_deref() == Some(node);
         }
-        if work.kind != BOOT {
+        let is_it = |content: Option<stored::Content>| content.is_some_and(|content| content.sha256 == sha256);
+        if work.kind == CHANGE {
+            let server = reader.get::<Server>(&work.subject).ok().flatten().and_then(|(server, _)| server.node);
+            return server.as_deref() == Some(node) && ServerWork::decode(work.input).is_ok_and(|it| is_it(it.content));
+        }
+        if work.kind == MOVE
+            && state::<stored::MoveState>(reader, &work).is_some_and(|it| it.to == node && is_it(it.content))
+        {
+            return true;
+        }
+        if work.kind != BOOT && work.kind != MOVE {
             return false;
         }
         let mut attached = reader.by::<Attachment>(BY_SERVER, &work.subject).filter_map(Result::ok);
@@ -126,8 +140,12 @@ fn needed_on(reader: &Reader<'_>, sha256: &str, node: &str) -> bool {
 
 /// The node that was chosen to make the image of a volume without data.
 fn exporter(reader: &Reader<'_>, work: &Work) -> Option<String> {
-    let last = coordinator::record::journal(reader, work.id).ok()?.pop()?;
-    Some(VolumeWork::decode(last.state).ok()?.node)
+    state::<VolumeWork>(reader, work).map(|state| state.node)
+}
+
+/// What an operation has journalled last.
+fn state<S: Message + Default>(reader: &Reader<'_>, work: &Work) -> Option<S> {
+    S::decode(coordinator::record::journal(reader, work.id).ok()?.pop()?.state).ok()
 }
 
 /// The node that has the disk which a server boots from.
@@ -147,7 +165,7 @@ fn awaited_from(reader: &Reader<'_>, image: ImageId, node: &str) -> bool {
     works.into_iter().any(|(work, _)| {
         let asked = || VolumeWork::decode(work.input.clone());
         let (awaiting, place) = match work.kind.as_str() {
-            SNAPSHOT => {
+            SNAPSHOT | SHELVE => {
                 (ServerWork::decode(work.input.clone()).map(|asked| asked.image), root_of(reader, &work.subject))
             }
             VOLUME_UPLOAD => {
@@ -210,7 +228,6 @@ mod tests {
     use std::time::Duration;
 
     use placement::{Claim, Node, Provider, ProviderId};
-    use proto::compute::state::v1 as stored;
     use store::{Record, Txn};
 
     use super::*;

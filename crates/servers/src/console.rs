@@ -74,6 +74,18 @@ impl ServersService for Service {
         Ok(Response::new(wire::ReadConsoleResponse { text: answer.into_inner().text }))
     }
 
+    async fn set_password(
+        &self,
+        request: Request<wire::SetPasswordRequest>,
+    ) -> Result<Response<wire::SetPasswordResponse>, Status> {
+        let cx = cx_of(&request)?;
+        let wire::SetPasswordRequest { server, user, password } = request.into_inner();
+        let (guest, target) = self.place(&server).await?;
+        let mut client = AgentServiceClient::new(self.0.peers.channel(&target, &cx));
+        client.set_password(agent::SetPasswordRequest { guest, user, password }).await?;
+        Ok(Response::new(wire::SetPasswordResponse {}))
+    }
+
     type ConverseStream = Pin<Box<dyn Stream<Item = Result<wire::ConverseResponse, Status>> + Send>>;
 
     async fn converse(

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use images::DiskFormat;
 use networks::node::Describer;
 use networks::{NetworkId, Port};
-use node_spec::{Documents, GuestSpec, ImageFormat, ImageRef, Nic};
+use node_spec::{Documents, GuestSpec, ImageFormat, ImageRef, Nic, Stand};
 use nodes::description;
 use planted::Bug;
 use proto::agent::v1 as wire;
@@ -15,7 +15,7 @@ use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Volume, VolumeId, qos};
 
 use crate::metadata::{self, GuestMetadata, Surroundings};
-use crate::server::{Server, ServerId};
+use crate::server::{Content, Server, ServerId};
 use crate::user_data::UserData;
 
 /// A server's guest cannot be described.
@@ -38,7 +38,12 @@ pub enum GuestError {
 /// the guest, for as long as it lives.
 pub fn build(reader: &Reader<'_>, id: ServerId, admin_password: &str) -> Result<wire::Build, GuestError> {
     let (server, _) = reader.get::<Server>(&id)?.ok_or(GuestError::Gone(id))?;
-    let ports = ports_of(reader, id)?;
+    build_as(reader, server, admin_password)
+}
+
+/// The same for a server as it is to be.
+pub(crate) fn build_as(reader: &Reader<'_>, server: Server, admin_password: &str) -> Result<wire::Build, GuestError> {
+    let ports = ports_of(reader, server.id)?;
     let kept = kept_for(reader, &server)?;
     let around = Surroundings::of(reader, &ports)?;
     let data = GuestMetadata::of(&server, &ports, &kept.files, &around);
@@ -119,13 +124,7 @@ fn spec(
         vcpus: server.flavor.vcpus,
         memory_mib: server.flavor.ram_mib,
         disk_gib: server.flavor.disk_gib,
-        image: ImageRef {
-            sha256: server.content.sha256.clone(),
-            format: format(server.content.format),
-            size_bytes: server.content.size_bytes,
-            virtual_size_bytes: server.content.virtual_bytes,
-            packed: server.content.packed,
-        },
+        image: image(&server.content),
         nics,
         meta_data: data.meta_data,
         network_data: data.network_data,
@@ -134,7 +133,22 @@ fn spec(
         config_drive: server.config_drive,
         hardware: server.content.hardware.clone(),
         volumes: disks(reader, server)?,
+        seat: 0,
+        stand: Stand::Here,
+        rescue: server.rescue.as_ref().map(image),
+        is_flat: server.content.is_flat,
     })
+}
+
+/// What a disk starts from, as nodes are told of it.
+pub(crate) fn image(content: &Content) -> ImageRef {
+    ImageRef {
+        sha256: content.sha256.clone(),
+        format: format(content.format),
+        size_bytes: content.size_bytes,
+        virtual_size_bytes: content.virtual_bytes,
+        packed: content.packed,
+    }
 }
 
 /// The card behind which a port is.
@@ -178,12 +192,14 @@ fn disks(reader: &Reader<'_>, server: &Server) -> Result<Vec<node_spec::Volume>,
     Ok(disks)
 }
 
-/// The number of a volume's present attachment, which rises with each: the revision at which its record came into being.
+/// The number of a volume's present attachment, which rises with each: the revision at which its record came into being, or at which its server
+/// was last started elsewhere without its node.
 pub(crate) fn turn(reader: &Reader<'_>, volume: VolumeId) -> u64 {
     if planted::is(Bug::AllTurnsAreOne) {
         return 1;
     }
-    reader.entry(&Attachment::key_of(&volume)).map_or(0, |entry| entry.created.as_u64())
+    let raised = |entry| Attachment::decode_entry(entry).map_or(0, |(attachment, _)| attachment.turn);
+    reader.entry(&Attachment::key_of(&volume)).map_or(0, |entry| entry.created.as_u64().max(raised(entry)))
 }
 
 /// A volume as its node is told of it, with the limits of its type. `fresh`: it has no data yet.

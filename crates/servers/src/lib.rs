@@ -3,14 +3,15 @@
 //! In this order; a module uses only those before it:
 //!
 //! 1. Records, each with its stored form: [`flavor`], [`server`], `user_data`, [`action`], [`keypair`], [`group`],
-//!    [`reservation`].
+//!    [`reservation`], [`migration`], [`fence`].
 //! 2. Rules over them. [`location`]: where servers are; [`bounds`]: where one may be. [`hardware`], [`needs`]: what a server
 //!    needs of its host; [`extra_specs`]: what its flavor can say of that. [`list`]: servers in the order of lists.
 //!    [`deleted`]: what is remembered of those that were deleted. [`metadata`]: the documents that a guest reads about
 //!    itself. [`guest`]: a server as its node must see it. [`operation`]: names, versions and budgets of what is done to
 //!    servers.
 //! 3. [`accept`]: what a tenant asks becomes a record, a claim on quota and an operation, in one commit.
-//! 4. [`workflow`]: boot, delete, power, snapshot: lists of steps for the coordinator.
+//!    [`emptying`]: the same for all servers of a node.
+//! 4. [`workflow`]: boot, delete, power, snapshot, changes and moves: lists of steps for the coordinator.
 //! 5. For nodes: [`password`]: what a guest posts. [`reports`]: what nodes tell of guests. [`blobs`]: image content for the
 //!    nodes of servers. For the API: [`console`]: what a guest prints; [`VolumeStatus`]. For identity: [`ComputeQuotas`]: quotas as limits.
 //!
@@ -22,7 +23,9 @@ pub mod blobs;
 pub mod bounds;
 pub mod console;
 pub mod deleted;
+pub mod emptying;
 pub mod extra_specs;
+pub mod fence;
 mod fields;
 pub mod flavor;
 pub mod group;
@@ -33,6 +36,7 @@ mod ledger;
 pub mod list;
 pub mod location;
 pub mod metadata;
+pub mod migration;
 pub mod needs;
 pub mod operation;
 pub mod password;
@@ -50,11 +54,13 @@ pub use accept::flavors::bootstrap;
 pub use accept::{AcceptError, Hold, NewServer, Owners, Servers};
 pub use action::{Action, ActionStep, BY_REQUEST};
 pub use deleted::DeletedServer;
+pub use fence::Fence;
 pub use flavor::Flavor;
 pub use group::{ServerGroup, ServerGroupId};
 pub use keypair::{KeyKind, KeyPair};
 pub use ledger::ComputeQuotas;
 pub use location::{BY_GROUP, BY_NODE};
+pub use migration::Migration;
 pub use needs::Needs;
 pub use reservation::{Reservation, ReservationId};
 pub use server::{Access, Card, Content, Fault, Hints, Server, ServerId, Stall, Task, VmState, ports_of};
@@ -89,7 +95,13 @@ pub fn indexes() -> Vec<Index> {
     fn stall(_: &Key, bytes: &Bytes) -> Vec<String> {
         server(bytes, |server| server.stall().map(str::to_owned))
     }
+    fn shelf(_: &Key, bytes: &Bytes) -> Vec<String> {
+        server(bytes, |server| server.shelf.map(|image| image.to_string()))
+    }
     let present = [
+        Index::new(images::needed::NEEDED, Server::TABLE, shelf),
+        Index::new(migration::BY_REMAINS, Migration::TABLE, migration::remains),
+        Index::new(migration::BY_SOURCE, Migration::TABLE, migration::sources),
         Index::new(reports::BY_STALL, Server::TABLE, stall),
         Index::new(needs::BY_TRAIT, Server::TABLE, traits),
         Index::new(list::BY_AGE, Server::TABLE, list::terms),
@@ -106,5 +118,5 @@ store::tables! {
     /// All tables of this crate.
     pub TABLES:
         action::Action, reservation::Reservation, flavor::Flavor, group::ServerGroup, keypair::KeyPair, user_data::UserData,
-        server::Server, deleted::DeletedServer, ticket::ConsoleTicket
+        server::Server, deleted::DeletedServer, ticket::ConsoleTicket, migration::Migration, fence::Fence
 }

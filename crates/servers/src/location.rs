@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use store::Reader;
 
 use crate::group::ServerGroup;
+use crate::migration::Migration;
 use crate::server::{Server, ServerId};
 
 /// Finds servers by node.
@@ -43,9 +44,13 @@ impl Neighbours {
         let Some((group, _)) = reader.get::<ServerGroup>(&id).ok().flatten() else { return Neighbours::default() };
         let all = reader.by::<Server>(BY_GROUP, id).filter_map(Result::ok);
         let mut members = BTreeMap::new();
-        for node in all.filter(|(member, _)| Some(member.id) != own).filter_map(|(member, _)| node_of(reader, &member))
-        {
-            *members.entry(node).or_default() += 1;
+        for (member, _) in all.filter(|(member, _)| Some(member.id) != own) {
+            // One that is moving counts at both ends.
+            let moving = member.is_changing().then(|| Migration::open(reader, member.id).ok().flatten()).flatten();
+            let node = node_of(reader, &member);
+            let other =
+                moving.and_then(|(it, _)| it.other_node().map(str::to_owned)).filter(|it| Some(it) != node.as_ref());
+            node.into_iter().chain(other).for_each(|node| *members.entry(node).or_default() += 1);
         }
         if group.policy == "affinity" && members.contains_key(&group.home) {
             members.retain(|node, _| *node == group.home);

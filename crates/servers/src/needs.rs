@@ -176,7 +176,7 @@ pub fn unmet(reader: &Reader<'_>) -> Result<BTreeMap<(String, String), usize>, D
 }
 
 /// What a node and its parts can do.
-fn traits_of(reader: &Reader<'_>, node: &str) -> Result<BTreeSet<String>, DecodeError> {
+pub(crate) fn traits_of(reader: &Reader<'_>, node: &str) -> Result<BTreeSet<String>, DecodeError> {
     let Some((node, _)) = reader.get::<Node>(&node)? else { return Ok(BTreeSet::new()) };
     let own = reader.get::<Provider>(&node.provider)?;
     let all = own.into_iter().chain(placement::tree::below(reader, node.provider)?);

@@ -17,6 +17,25 @@ pub const POWER: &str = "server.power";
 /// Uploads a server's disk as an image.
 pub const SNAPSHOT: &str = "server.snapshot";
 
+/// Rebuilds, rescues, suspends or resumes a server, or confirms its resize.
+pub const CHANGE: &str = "server.change";
+/// Keeps a server's disk as an image, and takes it off its host.
+pub const SHELVE: &str = "server.shelve";
+/// Brings a server to another host, or gives it another size.
+pub const MOVE: &str = "server.move";
+/// Removes the copy of a server that a move has left behind.
+pub const CLEAR: &str = "server.clear";
+
+/// Moves the servers of a node to others, or back.
+pub const NODE_DRAIN: &str = "node.drain";
+/// Sees to it that a node is off, and starts its servers elsewhere.
+pub const NODE_FENCE: &str = "node.fence";
+
+/// The subject of an operation of this kind about a node: one of each kind can be under way.
+pub fn on_node(kind: &str, node: &str) -> String {
+    format!("{kind}:{node}")
+}
+
 /// Brings a volume to a server.
 pub const VOLUME_ATTACH: &str = "volume.attach";
 /// Has a server let go of a volume.
@@ -76,12 +95,17 @@ pub(crate) fn version(kind: &str, server: &Server, group: Option<&ServerGroup>) 
     }
 }
 
+/// How long a node may take to make the server.
+pub(crate) fn own_boot_budget(server: &Server) -> Duration {
+    let Content { size_bytes, virtual_bytes, packed, .. } = server.content;
+    let unpacked = if packed { virtual_bytes } else { 0 };
+    BOOT_BUDGET + Duration::from_secs(size_bytes.saturating_add(unpacked) / IMAGE_BYTES_PER_SECOND)
+}
+
 /// How long the boot of a server may take that is accepted at `now`. While it waits for servers that its hints name, it uses
 /// their time and not its own.
 pub(crate) fn boot_budget(reader: &Reader<'_>, server: &Server, now: Wall) -> Result<Duration, DecodeError> {
-    let Content { size_bytes, virtual_bytes, packed, .. } = server.content;
-    let unpacked = if packed { virtual_bytes } else { 0 };
-    let own = BOOT_BUDGET + Duration::from_secs(size_bytes.saturating_add(unpacked) / IMAGE_BYTES_PER_SECOND);
+    let own = own_boot_budget(server);
     if server.hints.awaited(reader)?.is_none() {
         return Ok(own);
     }

@@ -15,6 +15,8 @@ use telemetry::TraceId;
 use world::{Wall, World};
 
 use crate::action::Action;
+use crate::fence::Fence;
+use crate::migration::{BY_REMAINS, Migration};
 use crate::server::{Server, ServerId, Stall, VmState};
 use crate::{location, password};
 
@@ -51,6 +53,20 @@ impl Guests for GuestRecords {
         record(&self.world, &self.view, node, reports).await
     }
 
+    async fn elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String> {
+        let found = self.view.decide(|reader, txn| {
+            // It is back: from here on no server leaves it without being sent.
+            if let Some(entry) = reader.entry(&Fence::key_of(&node)) {
+                txn.remove(Fence::key_of(&node), entry.modified);
+            }
+            let left = reader.by::<Migration>(BY_REMAINS, node).map(|found| found.map(|(it, _)| it.server.guest()));
+            left.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())
+        });
+        let mut left = found.await?.value;
+        left.retain(|guest| reports.iter().any(|report| report.guest == guest.as_uuid().as_bytes().as_slice()));
+        Ok(left)
+    }
+
     async fn keep_password(&self, node: &str, guest: GuestId, password: &str) -> Result<PasswordOutcome, String> {
         password::keep(&self.view, node, ServerId::from_uuid(*guest.as_uuid()), password).await
     }
@@ -79,6 +95,15 @@ async fn one(world: &World, view: &View, node: &str, id: ServerId, report: &Gues
         let Some((server, revision, placed)) = server else { return Ok(has_claim) };
 
         if placed.as_deref() != Some(node) {
+            let moving = Migration::open(reader, id).map_err(|error| error.to_string())?;
+            if let Some((migration, revision)) = moving.filter(|(it, _)| it.other_node() == Some(node))
+                && !report.cause.is_empty()
+                && report.run > migration.ended_run
+            {
+                // It is about to be there on record, and must not be shown as running then.
+                let ended = Migration { ended_run: report.run, ..migration };
+                txn.replace(ended.key(), revision, ended.encode());
+            }
             // News of a server that is not placed on this node is not this node's to bring. That it is here at all is for a
             // person to see: after a restore the cell may not know that it was built here.
             return Ok(has_claim || report.state() == GuestState::Absent);
@@ -111,7 +136,9 @@ type ServerAndClaim = (Option<(Server, Revision, Option<String>)>, bool);
 fn known(reader: &Reader<'_>, id: ServerId) -> Result<ServerAndClaim, store::DecodeError> {
     // What a work has in hand is seen to by that work.
     let in_hand = reader.entry(&busy_key(&id.to_string())).is_some();
-    let claimed = in_hand || reader.entry(&placement::Claim::key_of(&id.consumer())).is_some();
+    let has_left_a_copy =
+        || Ok::<_, store::DecodeError>(Migration::of(reader, id)?.iter().any(|(it, _)| it.remains.is_some()));
+    let claimed = in_hand || has_left_a_copy()? || reader.entry(&placement::Claim::key_of(&id.consumer())).is_some();
     let server = reader.get::<Server>(&id)?.map(|(server, revision)| {
         let placed = location::node_of(reader, &server);
         (server, revision, placed)
@@ -173,13 +200,17 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
             (changed.run, changed.state) = (report.run, VmState::Stopped);
         }
         VmState::Error if server.node.is_none() => return None,
-        VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error => {
+        VmState::Shelved => return None,
+        // Its memory is on the disk, unless it has gone on from there.
+        VmState::Suspended if state == VmState::Stopped => return None,
+        VmState::Resized | VmState::Rescued => (changed.run, changed.is_off) = (report.run, state == VmState::Stopped),
+        VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error | VmState::Suspended => {
             (changed.run, changed.state) = (report.run, state);
             // A server that is not in error has no fault; why it stopped is told as an action.
             changed.fault = None;
         }
     }
-    let same = changed.run == server.run && changed.state == server.state;
+    let same = (changed.run, changed.state, changed.is_off) == (server.run, server.state, server.is_off);
     changed.updated = now;
     (!same).then_some(changed)
 }

@@ -6,9 +6,11 @@ mod stored;
 use std::collections::BTreeMap;
 
 use identity::{ProjectId, UserId};
+use images::{Image, ImageId};
 use networks::{NetError, Port, PortId, PortRequest};
+use node_spec::NO_HASH;
 use node_spec::hardware::Words;
-use store::Reader;
+use store::{DecodeError, Reader};
 use world::Wall;
 
 use crate::flavor::Flavor;
@@ -44,6 +46,35 @@ pub enum VmState {
     Paused,
     /// Could not be built, or has failed.
     Error,
+    /// Has another size or host, which its owner confirms or reverts.
+    Resized,
+    /// Started from another image, with its own disk beside that.
+    Rescued,
+    /// Its memory is on its host's disk.
+    Suspended,
+    /// Is on no host; its disk is kept as an image.
+    Shelved,
+}
+
+impl VmState {
+    /// Those in which a server has a guest.
+    pub const ON_A_HOST: [VmState; 7] = [
+        VmState::Active,
+        VmState::Stopped,
+        VmState::Paused,
+        VmState::Error,
+        VmState::Resized,
+        VmState::Rescued,
+        VmState::Suspended,
+    ];
+
+    /// Whether the first releases know it.
+    pub const fn is_plain(self) -> bool {
+        match self {
+            VmState::Building | VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error => true,
+            VmState::Resized | VmState::Rescued | VmState::Suspended | VmState::Shelved => false,
+        }
+    }
 }
 
 /// What is being done to a server; Nova's `task_state`.
@@ -67,10 +98,33 @@ pub enum Task {
     Snapshotting,
     /// It is being deleted.
     Deleting,
+    /// It moves while it runs.
+    Migrating,
+    /// It moves while it does not, or gets another size.
+    Resizing,
+    /// That is being confirmed.
+    Confirming,
+    /// That is being reverted.
+    Reverting,
+    /// It begins anew, here or on another host.
+    Rebuilding,
+    /// It is being started from another image.
+    Rescuing,
+    /// It is being started from its own disk again.
+    Unrescuing,
+    /// Its memory is being written.
+    Suspending,
+    /// It is being read.
+    Resuming,
+    /// It is leaving its host.
+    Shelving,
+    /// It is getting one again.
+    Unshelving,
 }
 
 impl Task {
-    const ALL: [Task; 9] = [
+    /// Those that the first releases know.
+    const PLAIN: [Task; 9] = [
         Task::Spawning,
         Task::PoweringOff,
         Task::PoweringOn,
@@ -80,6 +134,20 @@ impl Task {
         Task::Unpausing,
         Task::Snapshotting,
         Task::Deleting,
+    ];
+
+    const CHANGING: [Task; 11] = [
+        Task::Migrating,
+        Task::Resizing,
+        Task::Confirming,
+        Task::Reverting,
+        Task::Rebuilding,
+        Task::Rescuing,
+        Task::Unrescuing,
+        Task::Suspending,
+        Task::Resuming,
+        Task::Shelving,
+        Task::Unshelving,
     ];
 
     /// The word that the API uses and the store keeps.
@@ -94,12 +162,23 @@ impl Task {
             Task::Unpausing => "unpausing",
             Task::Snapshotting => "image_uploading",
             Task::Deleting => "deleting",
+            Task::Migrating => "migrating",
+            Task::Resizing => "resize_migrating",
+            Task::Confirming => "resize_confirming",
+            Task::Reverting => "resize_reverting",
+            Task::Rebuilding => "rebuilding",
+            Task::Rescuing => "rescuing",
+            Task::Unrescuing => "unrescuing",
+            Task::Suspending => "suspending",
+            Task::Resuming => "resuming",
+            Task::Shelving => "shelving",
+            Task::Unshelving => "unshelving",
         }
     }
 
     /// The task with this word.
     pub fn named(word: &str) -> Option<Task> {
-        Task::ALL.into_iter().find(|task| task.as_str() == word)
+        Task::PLAIN.into_iter().chain(Task::CHANGING).find(|task| task.as_str() == word)
     }
 }
 
@@ -158,12 +237,30 @@ pub struct Content {
     pub traits: Vec<String>,
     /// The hardware that its image and flavor ask for ([`crate::hardware`]).
     pub hardware: Words,
+    /// Whether the server's disk stands alone: it has moved since its image has gone.
+    pub is_flat: bool,
 }
 
-/// In place of a hash where there is no content: nodes of earlier releases want one.
-const NO_HASH: &str = "0000000000000000000000000000000000000000000000000000000000000000";
-
 impl Content {
+    /// The same with the data that `image` has; nothing if it has none.
+    pub(crate) fn with_data_of(&self, image: &Image) -> Option<Content> {
+        let (content, format) = (image.content()?, image.disk_format?);
+        Some(Content {
+            sha256: content.sha256.to_string(),
+            format,
+            packed: content.packed,
+            size_bytes: content.size_bytes,
+            virtual_bytes: content.virtual_bytes,
+            is_flat: false,
+            ..self.clone()
+        })
+    }
+
+    /// What a disk would start from that begins anew; nothing if the image is gone.
+    pub(crate) fn anew(&self, reader: &Reader<'_>) -> Result<Option<Content>, DecodeError> {
+        Ok(reader.get::<Image>(&self.image)?.and_then(|(image, _)| self.with_data_of(&image)))
+    }
+
     /// Of a server that boots from a volume: it has no disk of its own.
     pub(crate) fn of_volume() -> Content {
         Content {
@@ -175,6 +272,7 @@ impl Content {
             virtual_bytes: 0,
             traits: Vec::new(),
             hardware: Words::new(),
+            is_flat: false,
         }
     }
 }
@@ -217,6 +315,12 @@ pub struct Server {
     pub run: u64,
     /// Why its node holds it without having been asked to.
     pub stalled: Option<Stall>,
+    /// Whether its guest does not run, while it is resized or rescued: those states do not say it.
+    pub is_off: bool,
+    /// What it starts from while it is rescued.
+    pub rescue: Option<Content>,
+    /// The image that has its disk while it is shelved.
+    pub shelf: Option<ImageId>,
     /// Whether it has user data (kept beside it).
     pub has_user_data: bool,
     /// Whether it has files that were given for it (kept beside it, too).
@@ -298,12 +402,34 @@ impl Server {
         match (self.state, self.task) {
             (VmState::Active, Some(Task::Rebooting)) => "REBOOT",
             (VmState::Active | VmState::Stopped, Some(Task::RebootingHard)) => "HARD_REBOOT",
+            (_, Some(Task::Migrating)) => "MIGRATING",
+            (_, Some(Task::Resizing)) => "RESIZE",
+            (_, Some(Task::Reverting)) => "REVERT_RESIZE",
+            (_, Some(Task::Rebuilding)) => "REBUILD",
+            (VmState::Shelved, _) | (_, Some(Task::Unshelving)) => "SHELVED_OFFLOADED",
+            (VmState::Resized, _) => "VERIFY_RESIZE",
+            (VmState::Rescued, _) => "RESCUE",
+            (VmState::Suspended, _) => "SUSPENDED",
             (VmState::Building, _) => "BUILD",
             (VmState::Active, _) => "ACTIVE",
             (VmState::Stopped, _) => "SHUTOFF",
             (VmState::Paused, _) => "PAUSED",
             (VmState::Error, _) => "ERROR",
         }
+    }
+
+    /// Whether it is moving or becoming another, or may soon move back.
+    pub fn is_changing(&self) -> bool {
+        self.state == VmState::Resized || self.task.is_some_and(|task| Task::CHANGING.contains(&task))
+    }
+
+    /// The same with another size.
+    pub(crate) fn sized(&self, flavor: &Flavor) -> Server {
+        // What the flavor asks for was checked when it was accepted.
+        let hardware = crate::hardware::of(&self.content.hardware, &flavor.extra_specs);
+        let content =
+            Content { hardware: hardware.unwrap_or_else(|_| self.content.hardware.clone()), ..self.content.clone() };
+        Server { flavor: flavor.clone(), content, ..self.clone() }
     }
 
     /// Whether it has no disk of its own.
@@ -320,6 +446,10 @@ impl Server {
             VmState::Stopped => "stopped",
             VmState::Paused => "paused",
             VmState::Error => "error",
+            VmState::Resized => "resized",
+            VmState::Rescued => "rescued",
+            VmState::Suspended => "suspended",
+            VmState::Shelved => "shelved_offloaded",
         }
     }
 
@@ -336,7 +466,9 @@ impl Server {
             VmState::Active if self.stall().is_some() => 3,
             VmState::Active => 1,
             VmState::Paused => 3,
-            VmState::Stopped => 4,
+            VmState::Resized | VmState::Rescued if !self.is_off => 1,
+            VmState::Stopped | VmState::Resized | VmState::Rescued | VmState::Shelved => 4,
+            VmState::Suspended => 7,
             VmState::Building | VmState::Error => 0,
         }
     }

@@ -73,6 +73,12 @@ impl Cx {
         Cx { work: Some(work.to_string().into()), ..self.clone() }
     }
 
+    /// The same context with so much time from now on: for a call of something that may last for hours.
+    #[must_use]
+    pub fn anew(&self, time: Duration) -> Cx {
+        Cx { deadline: self.world().now() + time, ..self.clone() }
+    }
+
     /// The same context with `deadline`, if that is sooner than its own.
     #[must_use]
     pub fn until(&self, deadline: Mono) -> Cx {

@@ -54,6 +54,8 @@ pub struct Attachment {
     pub is_fresh: bool,
     /// By what the server has a volume that is on the disk of another node.
     pub loan: Option<Borrowed>,
+    /// Its number, if its server has started on another node since it was made; else 0, and the revision that made it is.
+    pub turn: u64,
 }
 
 /// A volume is lent to the node of its server.
@@ -86,6 +88,7 @@ impl Record for Attachment {
             since_us: self.since.as_micros(),
             is_new: self.is_new,
             is_fresh: self.is_fresh,
+            turn: self.turn,
             borrower: self.loan.as_ref().map(|loan| loan.by.clone()).unwrap_or_default(),
             key: self.loan.as_ref().map(|loan| loan.key.clone()).unwrap_or_default(),
             ..stored::Attachment::default()
@@ -117,6 +120,7 @@ impl Record for Attachment {
             since: Wall::from_micros(stored.since_us),
             is_new: stored.is_new,
             is_fresh: stored.is_fresh,
+            turn: stored.turn,
             loan: given(stored.borrower).map(|by| Borrowed { by, key: stored.key }),
         })
     }

@@ -69,6 +69,7 @@ fn records_are_read_as_they_were_written() {
         same(&Kind { description: None, ..Kind::usual() });
         same(&Volume { image: None, node: None, zone: None, description: None, fault: None, ..volume.clone() });
         same(&Attachment {
+            turn: 0,
             volume: volume.id,
             id: AttachmentId::random(&world),
             server: GuestId::random(&world),

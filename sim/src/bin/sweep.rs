@@ -26,13 +26,15 @@ struct Args {
     plant: Option<Bug>,
     /// One run with this harm, and its event log: NUMBER:crash, :pause, :gone, :held, :wake, :delete,
     /// :guests-end, :guests-end-unseen or :FAILURE:TIMES, with commas between.
-    #[arg(long, requires = "script", value_delimiter = ',')]
+    #[arg(long, requires = "script", value_delimiter = ',', num_args = 0..)]
     strikes: Option<Vec<Strike>>,
 }
 
 fn script(text: &str) -> Result<Script, String> {
-    let found = Script::ALL.into_iter().find(|script| script.name() == text);
-    found.ok_or_else(|| format!("there is no such case; there are {}", Script::ALL.map(Script::name).join(", ")))
+    let found = Script::all().find(|script| script.name() == text);
+    found.ok_or_else(|| {
+        format!("there is no such case; there are {}", Script::all().map(Script::name).collect::<Vec<_>>().join(", "))
+    })
 }
 
 fn bug(name: &str) -> Result<Bug, String> {
@@ -50,7 +52,7 @@ fn main() -> ExitCode {
     let extent = Extent { pairs_max: args.pairs, seed: args.seed, threads, planted: args.plant };
     let begun = begin();
     let mut lines = Vec::new();
-    for script in Script::ALL.into_iter().filter(|script| args.script.is_none_or(|only| only == *script)) {
+    for script in Script::all().filter(|script| args.script.is_none_or(|only| only == *script)) {
         let line = sweep::sweep(script, extent);
         eprintln!("{:<19} {:>6} runs, {} findings", script.name(), line.runs, line.findings.len());
         line.findings.iter().for_each(|finding| println!("  {finding}"));

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use driver::{
-    Capacity, Conversation, Data, Driver, DriverError, Found, GuestId, GuestSpec, ImageFormat, ImageSource, Loan,
-    NetworkId, NetworkState, Nic, Run, Seat, Stock, Volume, VolumeId, Watcher,
+    Capacity, Conversation, Data, Departure, DiskChange, Driver, DriverError, Found, GuestId, GuestSpec, ImageFormat,
+    ImageSource, Loan, NetworkId, NetworkState, Nic, Power, Progress, Reception, Run, Seat, Stock, Volume, VolumeId,
+    Watcher, Wish,
 };
 
 use crate::exec::points::{Boundary, Failure};
@@ -87,6 +88,51 @@ impl Driver for Acts {
 
     async fn ensure_paused(&self, guest: GuestId, paused: bool) -> Result<(), DriverError> {
         self.act("pause", self.driver.ensure_paused(guest, paused)).await
+    }
+
+    async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.act("suspend", self.driver.ensure_suspended(guest)).await
+    }
+
+    async fn ensure_remade(
+        &self,
+        guest: &GuestSpec,
+        disk: &DiskChange,
+        images: &dyn ImageSource,
+    ) -> Result<(), DriverError> {
+        self.act("remake", self.driver.ensure_remade(guest, disk, images)).await
+    }
+
+    async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.act("confirm", self.driver.ensure_confirmed(guest)).await
+    }
+
+    async fn hardware(&self, guest: GuestId) -> Result<String, DriverError> {
+        self.driver.hardware(guest).await
+    }
+
+    async fn reception(&self, guest: GuestId) -> Result<Reception, DriverError> {
+        self.driver.reception(guest).await
+    }
+
+    async fn ensure_sent(&self, guest: &GuestSpec, departure: &Departure) -> Result<(), DriverError> {
+        self.act("send", self.driver.ensure_sent(guest, departure)).await
+    }
+
+    fn steer(&self, guest: GuestId, seat: u64, wish: Wish) -> Progress {
+        self.driver.steer(guest, seat, wish)
+    }
+
+    async fn ensure_staying(&self, guest: GuestId, power: Power) -> Result<(), DriverError> {
+        self.act("stay", self.driver.ensure_staying(guest, power)).await
+    }
+
+    async fn ensure_taken(&self, guest: &GuestSpec, power: Power) -> Result<(), DriverError> {
+        self.act("take", self.driver.ensure_taken(guest, power)).await
+    }
+
+    async fn set_password(&self, guest: GuestId, user: &str, password: &str) -> Result<(), DriverError> {
+        self.driver.set_password(guest, user, password).await
     }
 
     async fn ensure_absent(&self, guest: GuestId) -> Result<(), DriverError> {

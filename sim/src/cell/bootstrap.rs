@@ -14,6 +14,8 @@ use world::{Wall, World};
 
 /// The flavor that every server has.
 pub const FLAVOR: &str = "small";
+/// The one that a server is resized to.
+pub const LARGER: &str = "larger";
 /// The tenant's project.
 pub const PROJECT: &str = "tenant";
 /// Servers that the tenant may have at first: more than the nodes can hold, so that both limits are met.
@@ -55,7 +57,13 @@ pub(super) async fn seed(world: &World, view: &Arc<View>, networks: &Networks) -
     let own = [("instances", INSTANCES.cast_signed()), ("cores", -1), ("ram", -1), (GROUP_MEMBERS, -1)];
     let own = own.map(|(resource, limit)| (resource.to_owned(), limit));
     let limits = Limits { project: PROJECT.into(), limits: BTreeMap::from(own) };
-    let records = [(flavor.key(), flavor.encode()), (image.key(), image.encode()), (limits.key(), limits.encode())];
+    let larger = Flavor::plain(LARGER, LARGER, 2, 768, 2);
+    let records = [
+        (flavor.key(), flavor.encode()),
+        (larger.key(), larger.encode()),
+        (image.key(), image.encode()),
+        (limits.key(), limits.encode()),
+    ];
     for (key, value) in records {
         let mut txn = Txn::new();
         txn.create(key, value);

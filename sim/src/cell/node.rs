@@ -34,12 +34,13 @@ pub(super) async fn run(cell: Arc<Cell>, process: Process, world: World, nodes: 
         let own = identity(Role::Agent, name);
         let watch = Wanted::Roles([Role::Coordinator, Role::Api].into());
         let member = member::join(&cell, process, &world, &ring, own, [Role::Agent].into(), watch);
+        let resume_after_boot =
+            cell.machines.lock().iter().any(|machine| machine.resumes && machine.nodes.contains(name));
         let config = Config {
             name: name.clone(),
             endpoint: name.clone(),
             boot_id: boot.clone(),
-            // What ran before is off after a power cut and stays so: the simplest to check.
-            resume_after_boot: false,
+            resume_after_boot,
             release: "sim".into(),
             driver: Arc::new(Acts {
                 driver: cell.machine.driver(name).with_capacity(VCPUS, MEMORY_MIB, DISK_GIB),

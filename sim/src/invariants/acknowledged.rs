@@ -41,6 +41,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
             VmState::Building => complaints.push(format!("{name} is being built for ever")),
             VmState::Error if server.fault.is_none() => complaints.push(format!("{name} is in error without a reason")),
             VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error => {}
+            VmState::Resized | VmState::Rescued | VmState::Suspended | VmState::Shelved => {}
         }
     }
     complaints

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use driver::{GuestId, Observed};
-use servers::{Server, VmState};
+use driver::{GuestId, Observed, Run};
+use servers::{Migration, Server, VmState};
 
 use super::Scene;
 
@@ -14,7 +14,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut where_is: BTreeMap<GuestId, Vec<(&str, Observed)>> = BTreeMap::new();
     for (node, guests) in &scene.guests {
-        for (guest, observed) in guests {
+        for (guest, observed) in guests.iter().filter(|(guest, seen)| !is_way_back(scene, node, **guest, **seen)) {
             where_is.entry(*guest).or_default().push((node, *observed));
         }
     }
@@ -36,17 +36,35 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     complaints
 }
 
+/// Whether this is what a resized server has left for the case that its owner reverts.
+fn is_way_back(scene: &Scene<'_>, node: &str, guest: GuestId, seen: Observed) -> bool {
+    let Some(server) = scene.servers.get(&guest).filter(|server| server.node.as_deref() != Some(node)) else {
+        return false;
+    };
+    let open = Migration::open(scene.reader, server.id).ok().flatten();
+    seen == Observed::Stopped && open.is_some_and(|(open, _)| open.other_node() == Some(node))
+}
+
 fn differs(server: &Server, there: Option<(&str, Observed)>) -> Option<String> {
     let agrees = match (server.state, there) {
         (VmState::Building, _) => true,
-        (VmState::Error, None) => server.node.is_none(),
+        (VmState::Error | VmState::Shelved, None) => server.node.is_none(),
         (VmState::Error, Some((node, _))) => server.node.as_deref() == Some(node),
         (VmState::Active | VmState::Stopped | VmState::Paused, None) => false,
+        (VmState::Resized | VmState::Rescued | VmState::Suspended, None) => false,
+        (VmState::Resized | VmState::Rescued, Some((node, observed))) => {
+            let same = if server.is_off {
+                observed == Observed::Stopped
+            } else {
+                observed == Observed::Running(Run(server.run))
+            };
+            same && server.node.as_deref() == Some(node)
+        }
         (state, Some((node, observed))) => {
             let same = match observed {
                 Observed::Running(run) => state == VmState::Active && run.0 == server.run,
                 Observed::Paused(run) => state == VmState::Paused && run.0 == server.run,
-                Observed::Stopped => state == VmState::Stopped,
+                Observed::Stopped => matches!(state, VmState::Stopped | VmState::Suspended),
             };
             same && server.node.as_deref() == Some(node)
         }

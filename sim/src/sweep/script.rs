@@ -1,12 +1,14 @@
 //! What is swept: for each workflow the requests that bring it about, and the cases that meet.
 
 mod cards;
+mod changes;
 mod contents;
 mod create;
 mod disks;
 
 use std::sync::Arc;
 
+pub use changes::Change;
 use contents::{has_own_image, import, snapshot};
 use create::{Kind, create, create_bound, create_together, create_wide, create_with};
 use disks::Ask;
@@ -145,11 +147,17 @@ pub enum Script {
     DeleteDuringPlug,
     /// A server is deleted that is letting go of one.
     DeleteDuringUnplug,
+    /// A server changes, or moves.
+    Change(Change),
 }
 
 impl Script {
     /// All of them.
-    pub const ALL: [Script; 55] = [
+    pub fn all() -> impl Iterator<Item = Script> {
+        Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change))
+    }
+
+    const PLAIN: [Script; 55] = [
         Script::Boot,
         Script::BootWithoutRoom,
         Script::Delete,
@@ -210,6 +218,7 @@ impl Script {
     /// Its name on the command line.
     pub const fn name(self) -> &'static str {
         match self {
+            Script::Change(change) => change.name(),
             Script::Boot => "boot",
             Script::BootWithoutRoom => "boot-without-room",
             Script::Delete => "delete",
@@ -285,6 +294,7 @@ impl Script {
             | Script::BootWithoutRoom
             | Script::Import
             | Script::ImportStaged => {}
+            Script::Change(change) => change.prepare(cell, oracle).await,
             Script::DeleteWide => create_wide(cell, oracle).await,
             Script::Delete
             | Script::PostPassword
@@ -424,6 +434,7 @@ impl Script {
     /// What the script was to bring about and did not, though nobody harmed it. States of servers are checked elsewhere.
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         match self {
+            Script::Change(change) => change.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
             Script::PostPassword if !has_password(cell) => Some("the password was not kept".to_owned()),
             Script::BootBound if !servers(cell).iter().all(|server| server.node.is_some()) => {
@@ -536,6 +547,7 @@ impl Script {
     pub(super) async fn act(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
         match self {
             Script::Boot | Script::BootWithoutRoom => create(cell, oracle, "it").await,
+            Script::Change(change) => change.act(cell, oracle).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,
             Script::BootBound => create_bound(cell, oracle).await,
@@ -653,6 +665,7 @@ pub fn workflows() -> Vec<coordinator::Workflow> {
         scheduler,
         picks: networks::Picks::default(),
         vault: identity::Vault::new(|| Err("nothing is run here".to_owned())),
+        fencer: Arc::new(servers::fence::NoFencer),
     })
 }
 

@@ -132,9 +132,12 @@ impl Tenant {
 
     /// What `command` says in a server, once it lets us in from outside.
     pub(crate) fn says(&self, server: &Server, command: &str) -> String {
-        until(&format!("`{command}` at {}", server.floating), ANSWERS_WITHIN, || {
-            self.login.run(&server.floating, command)
-        })
+        until(&format!("`{command}` at {}", server.floating), ANSWERS_WITHIN, || self.once(server, command))
+    }
+
+    /// The same in one session, or why that has broken.
+    pub(crate) fn once(&self, server: &Server, command: &str) -> Result<String, String> {
+        self.login.run(&server.floating, command)
     }
 
     /// Waits until a server reaches another by its name or address.

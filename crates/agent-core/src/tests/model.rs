@@ -59,6 +59,10 @@ fn mac(number: u128) -> String {
 /// Guest `number` on network `number / 10`.
 pub(super) fn spec(number: u128) -> Arc<GuestSpec> {
     Arc::new(GuestSpec {
+        seat: 0,
+        stand: <_>::default(),
+        rescue: None,
+        is_flat: false,
         id: guest(number),
         name: format!("g{number}"),
         vcpus: 1,
@@ -128,6 +132,9 @@ pub(super) fn order(work: u128, epoch: u64, step: u32, number: u128, act: Act) -
             (vec![network], vec![Revised { what: Arc::new(what), ..port }])
         }
         Act::Destroy { .. }
+        | Act::Refit(_)
+        | Act::Suspend
+        | Act::Move(_)
         | Act::Start
         | Act::Stop(_)
         | Act::Reboot(_)
@@ -204,6 +211,7 @@ fn name(op: &Op) -> &'static str {
         Op::Erase(..) => "erase",
         Op::Plug(..) => "plug",
         Op::Unplug(..) => "unplug",
+        Op::Suspend(_) | Op::Remake(..) | Op::Confirm(_) | Op::Send(..) | Op::Stay(..) | Op::Take(..) => "move",
     }
 }
 
@@ -288,6 +296,9 @@ impl Machine {
                 self.uploads += 1;
             }
             Op::UploadUnmade(..) => self.uploads += 1,
+            Op::Suspend(_) | Op::Remake(..) | Op::Confirm(_) | Op::Send(..) | Op::Stay(..) | Op::Take(..) => {
+                panic!("guests change and move in the simulator, which has two nodes")
+            }
             Op::Lend(volume, loan) => {
                 assert!(loan.key.is_none() || !self.writers.contains_key(volume), "nobody here has what is lent");
                 self.loans += 1;
@@ -402,6 +413,9 @@ impl World {
             Act::Copy { to, .. } => drop(self.erasable.insert(to.id)),
             Act::Detach { erase: false, .. }
             | Act::Build(_)
+            | Act::Refit(_)
+            | Act::Suspend
+            | Act::Move(_)
             | Act::Start
             | Act::Stop(_)
             | Act::Reboot(_)
@@ -490,6 +504,7 @@ impl World {
                 self.reports.push(note);
             }
             Effect::Ready => {}
+            Effect::HandOver(..) => panic!("there is no other node"),
             Effect::WakeAt(when) => self.wake = Some(self.wake.map_or(when, |wake| wake.min(when))),
         }
         true
@@ -552,6 +567,7 @@ impl World {
         self.effects = out.into();
         self.wake = None;
         self.answers.clear();
+        self.feed(Input::Seated(BTreeSet::new()));
     }
 
     /// The machine loses power and boots.

@@ -82,7 +82,7 @@ pub(super) fn build(number: u128) -> Act {
 /// The first step of a work of its own.
 pub(super) fn order(work: u64, number: u128, act: Act) -> PerformRequest {
     let work = WorkRef { work: id(u128::from(work)), epoch: 1, step: 1, floor: 0, created: work };
-    PerformRequest { work: Some(work), guest: id(number), act: Some(act), keys: Vec::new() }
+    PerformRequest { work: Some(work), guest: id(number), act: Some(act), ..PerformRequest::default() }
 }
 
 /// A machine, and what happens to it.

@@ -4,8 +4,10 @@
 //! answers 400.
 
 mod address;
+mod changes;
 mod console;
 mod groups;
+mod moves;
 mod snapshot;
 
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
 use images::ImageId;
 use serde_json::{Value, json};
-use servers::accept::ServerAction;
+use servers::accept::{ServerAction, ServerChange};
 use servers::{AcceptError, Server, VmState};
 
 use super::consoles;
@@ -28,9 +30,11 @@ use crate::common::{self, Cloud};
 use crate::kinds::{Anything, Choice, OneOf};
 use crate::{Compute, fault};
 use address::{Lead, OnNetwork, Part};
+use changes::{NewPassword, Rebuilt};
 use console::Console;
 use groups::Group;
-use snapshot::Snapshot;
+use moves::{Evacuated, Live, Resized};
+use snapshot::{Backup, Snapshot};
 
 api::body! {
     /// What is to be done to a server: exactly one member, whose name is the action.
@@ -50,44 +54,36 @@ api::body! {
         "os-resetState" => reset_state: Option<NewState>,
         "addSecurityGroup" => add_group: Option<Group>,
         "removeSecurityGroup" => remove_group: Option<Group>,
-        /// Not possible yet.
-        "rebuild" => _rebuild: Anything,
-        /// Not possible yet.
-        "resize" => _resize: Anything,
-        /// Not possible yet.
-        "confirmResize" => _confirm_resize: Anything,
-        /// Not possible yet.
-        "revertResize" => _revert_resize: Anything,
-        /// Not possible yet.
-        "migrate" => _migrate: Anything,
-        /// Not possible yet.
-        "os-migrateLive" => _migrate_live: Anything,
-        /// Not possible yet.
-        "evacuate" => _evacuate: Anything,
-        /// Not possible yet.
-        "suspend" => _suspend: Anything,
-        /// Not possible yet.
-        "resume" => _resume: Anything,
-        /// Not possible yet.
-        "rescue" => _rescue: Anything,
-        /// Not possible yet.
-        "unrescue" => _unrescue: Anything,
-        /// Not possible yet.
-        "shelve" => _shelve: Anything,
-        /// Not possible yet.
-        "shelveOffload" => _shelve_offload: Anything,
-        /// Not possible yet.
-        "unshelve" => _unshelve: Anything,
-        /// Not possible yet.
-        "createBackup" => _create_backup: Anything,
-        /// Not possible yet.
-        "changePassword" => _change_password: Anything,
+        "rebuild" => rebuild: Option<Rebuilt>,
+        "resize" => resize: Option<Resized>,
+        "confirmResize" => confirm_resize: Option<Anything>,
+        "revertResize" => revert_resize: Option<Anything>,
+        /// For administrators. Null, or since 2.56 an object with a `host`.
+        "migrate" => migrate: Option<Any>,
+        /// For administrators.
+        "os-migrateLive" => migrate_live: Option<Live>,
+        /// For administrators. It waits until the host is fenced.
+        "evacuate" => evacuate: Option<Evacuated>,
+        "suspend" => suspend: Option<Anything>,
+        "resume" => resume: Option<Anything>,
+        /// Null, or an object with `rescue_image_ref` and `adminPass`.
+        "rescue" => rescue: Option<Any>,
+        "unrescue" => unrescue: Option<Anything>,
+        /// The server leaves its host at once.
+        "shelve" => shelve: Option<Anything>,
+        /// Always a conflict: `shelve` does that already.
+        "shelveOffload" => shelve_offload: Option<Anything>,
+        /// Null, or an object with `availability_zone` (since 2.77) and `host` (since 2.91).
+        "unshelve" => unshelve: Option<Any>,
+        "createBackup" => create_backup: Option<Backup>,
+        /// It needs QEMU's guest agent in the server.
+        "changePassword" => change_password: Option<NewPassword>,
         /// Not possible yet.
         "restore" => _restore: Anything,
         /// Not possible yet.
         "trigger_crash_dump" => _crash_dump: Anything,
-        /// Not possible yet.
-        "injectNetworkInfo" => _inject_network_info: Anything,
+        /// For administrators. Does nothing: the metadata service is always current.
+        "injectNetworkInfo" => inject_network_info: Option<Anything>,
         /// Not possible yet.
         "resetNetwork" => _reset_network: Anything,
         "os-getVNCConsole" => vnc_console: Option<OfKind> = until(2, 6),
@@ -179,6 +175,12 @@ fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
         "os-resetState" => common::admin(caller, "os_compute_api:os-admin-actions:reset_state"),
         "createImage" | "os-getConsoleOutput" | "addSecurityGroup" | "removeSecurityGroup" => common::member(caller),
         "addFloatingIp" | "removeFloatingIp" | "addFixedIp" | "removeFixedIp" => common::member(caller),
+        "rebuild" | "resize" | "confirmResize" | "revertResize" | "suspend" | "resume" | "rescue" | "unrescue"
+        | "shelve" | "shelveOffload" | "unshelve" | "createBackup" | "changePassword" => common::member(caller),
+        "migrate" => common::admin(caller, "os_compute_api:os-migrate-server:migrate"),
+        "os-migrateLive" => common::admin(caller, "os_compute_api:os-migrate-server:migrate_live"),
+        "evacuate" => common::admin(caller, "os_compute_api:os-evacuate"),
+        "injectNetworkInfo" => common::admin(caller, "os_compute_api:os-admin-actions:inject_network_info"),
         _ => Ok(()),
     }
 }
@@ -223,16 +225,57 @@ pub(crate) async fn act(
         Action { remove_address: Some(part), .. } => at.remove_address(part).await,
         Action { add_fixed_ip: Some(on), .. } => at.add_fixed_ip(on).await,
         Action { remove_fixed_ip: Some(part), .. } => at.remove_fixed_ip(part).await,
+        Action { rebuild: Some(asked), .. } => at.rebuild(asked).await,
+        Action { rescue: Some(asked), .. } => at.rescue(asked).await,
+        Action { unrescue: Some(()), .. } => at.change(ServerChange::Unrescue).await,
+        Action { suspend: Some(()), .. } => at.change(ServerChange::Suspend).await,
+        Action { resume: Some(()), .. } => at.change(ServerChange::Resume).await,
+        Action { shelve: Some(()), .. } => at.change(ServerChange::Shelve).await,
+        Action { shelve_offload: Some(()), .. } => Err(Fault::conflict(format!(
+            "Cannot 'shelveOffload' instance {id}: a server leaves its host when it is shelved."
+        ))),
+        Action { change_password: Some(asked), .. } => at.change_password(asked).await,
+        Action { create_backup: Some(asked), .. } => at.create_backup(asked, key.map(ImageId::from_uuid)).await,
+        Action { inject_network_info: Some(()), .. } => {
+            at.update("injectNetworkInfo", |server| at.unlocked(server)).await
+        }
+        Action { resize: Some(asked), .. } => at.resize(asked).await,
+        Action { confirm_resize: Some(()), .. } => at.confirm_resize().await,
+        Action { revert_resize: Some(()), .. } => at.revert_resize().await,
+        Action { migrate: Some(asked), .. } => at.migrate(asked).await,
+        Action { migrate_live: Some(asked), .. } => at.migrate_live(asked).await,
+        Action { evacuate: Some(asked), .. } => at.evacuate(asked).await,
+        Action { unshelve: Some(asked), .. } => at.unshelve(asked).await,
         _ => Err(fault::not_yet(&format!("{verb} a server"))),
     }
 }
 
 /// `POST /servers/{id}/action` that has happened. What a verb does may have ended since, the server with it.
-pub(crate) async fn again(cx: RequestCx, Keyed(key): Keyed, Json(body): Json<Value>) -> Result<Response, Fault> {
+pub(crate) async fn again(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: Caller,
+    Keyed(key): Keyed,
+    Path(id): Path<String>,
+    Json(body): Json<Value>,
+) -> Result<Response, Fault> {
+    let at = At { cloud: &cloud, cx: &cx, caller: &caller, id: &id };
+    // A password that was drawn for a request whose answer was lost is known to the guest alone.
+    let password = |verb: &str| body[verb]["adminPass"].as_str();
     match (verb_of(&body), key) {
+        (Ok("rebuild"), _) => at.rebuilt(None, password("rebuild")).await,
+        (Ok("confirmResize"), _) => Ok(StatusCode::NO_CONTENT.into_response()),
+        (Ok("rescue"), _) => Ok(with_password(password("rescue"))),
+        (Ok("evacuate"), _) => Ok(at.evacuated(password("evacuate"))),
+        (Ok("createBackup"), Some(key)) => Ok(imaged(&cx, ImageId::from_uuid(key))),
         (Ok("createImage"), Some(key)) => Ok(imaged(&cx, ImageId::from_uuid(key))),
         (Ok(_) | Err(_), _) => Ok(StatusCode::ACCEPTED.into_response()),
     }
+}
+
+/// The answer to an action that gives a guest a password.
+fn with_password(password: Option<&str>) -> Response {
+    Json(password.map_or_else(|| json!({}), |password| json!({ "adminPass": password }))).into_response()
 }
 
 /// The answer to `createImage`.
@@ -287,6 +330,10 @@ impl At<'_> {
         Ok(StatusCode::ACCEPTED.into_response())
     }
 
+    fn unlocked(&self, server: &Server) -> Result<(), AcceptError> {
+        if server.locked.is_some() && !self.caller.is_admin() { Err(AcceptError::Locked(server.id)) } else { Ok(()) }
+    }
+
     async fn lock(&self, value: Value) -> Result<Response, Fault> {
         // Before 2.73 the value was never looked at.
         let value = if self.cx.microversion.at_least(2, 73) { value } else { Value::Null };
@@ -323,6 +370,11 @@ impl At<'_> {
                     "Instance {} is on no host: it cannot be active",
                     server.id
                 )));
+            }
+            if !server.state.is_plain() {
+                // Its disk, its memory or its old size would be kept for ever.
+                let status = server.status();
+                return Err(AcceptError::Conflict(format!("Instance {} is {status}: end that first", server.id)));
             }
             server.state = state;
             if state == VmState::Active {

@@ -96,7 +96,7 @@ fn answer(cx: &RequestCx, asked: &Asked, server: &Server) -> Response {
 }
 
 /// A password with a letter of each kind and a digit: Windows refuses others.
-fn password(cloud: &Compute) -> String {
+pub(super) fn password(cloud: &Compute) -> String {
     let kinds = [&b"abcdefghijkmnpqrstuvwxyz"[..], b"ABCDEFGHJKLMNPQRSTUVWXYZ", b"23456789"];
     let letter = |kind: &[u8]| char::from(kind[cloud.world.random_below(kind.len() as u64) as usize]);
     let any = kinds.concat();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::{Asked, Caller, Fault, Json, Param, Parameters, Path, RequestCx};
+use api::{Caller, Fault, Json, Path, RequestCx};
 use axum::extract::State;
 use http::StatusCode;
 use networks::SecurityGroup;
@@ -10,30 +10,9 @@ use serde_json::{Value, json};
 
 use super::records::{gather, with};
 use super::shown::{Around, Depth};
-use crate::common::{self, Cloud, since};
+use crate::common::{self, Cloud};
 use crate::fault;
 use crate::security_groups::shown as shown_group;
-
-const NO_MIGRATIONS: &str = "There are no migrations.";
-/// What the list of migrations can be asked for; it ignores all of it.
-pub(crate) struct OfMigrations;
-
-impl Parameters for OfMigrations {
-    const ALL: &'static [Param] = &[
-        Param::ignored("hidden", NO_MIGRATIONS),
-        Param::ignored("host", NO_MIGRATIONS),
-        Param::ignored("instance_uuid", NO_MIGRATIONS),
-        Param::ignored("migration_type", NO_MIGRATIONS),
-        Param::ignored("source_compute", NO_MIGRATIONS),
-        Param::ignored("status", NO_MIGRATIONS),
-        Param::ignored("user_id", NO_MIGRATIONS),
-        Param::ignored("project_id", NO_MIGRATIONS),
-        Param::ignored("limit", NO_MIGRATIONS),
-        Param::ignored("marker", NO_MIGRATIONS),
-        Param::ignored("changes-since", NO_MIGRATIONS),
-        Param::ignored("changes-before", NO_MIGRATIONS),
-    ];
-}
 
 /// `GET /servers/{id}/ips`
 pub(crate) async fn addresses(
@@ -82,30 +61,6 @@ pub(crate) async fn security_groups(
         Ok(out)
     });
     Ok(Json(json!({ "security_groups": groups.await? })))
-}
-
-/// `GET /servers/{id}/migrations`: nothing moves here.
-pub(crate) async fn migrations(
-    State(cloud): Cloud,
-    cx: RequestCx,
-    caller: Caller,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, Fault> {
-    since(cx.microversion, 23)?;
-    common::admin(&caller, "os_compute_api:servers:migrations:index")?;
-    with(&cloud, &caller, &id, |_, _| Ok(())).await?;
-    Ok(Json(json!({ "migrations": [] })))
-}
-
-/// `GET /os-migrations`
-pub(crate) async fn all_migrations(
-    cx: RequestCx,
-    caller: Caller,
-    Asked { pairs, .. }: Asked<OfMigrations>,
-) -> Result<Json<Value>, Fault> {
-    common::admin(&caller, "os_compute_api:os-migrations:index")?;
-    common::known::<OfMigrations>(&pairs, cx.microversion, 59)?;
-    Ok(Json(json!({ "migrations": [] })))
 }
 
 /// `GET /servers/{id}/diagnostics`

@@ -23,6 +23,7 @@ use hints::{Hints, Wished};
 
 /// The most items of metadata.
 const METADATA_MAX: usize = 128;
+pub(super) const NO_SIGNATURES: &str = "trusted_image_certificates: this cloud cannot verify the signatures of images.";
 
 api::body! {
     /// Servers to be made, all alike.
@@ -173,19 +174,17 @@ fn refuse_what_there_is_not(server: &New) -> Result<(), Fault> {
         return Err(Fault::bad_request("block_device_mapping: write it as block_device_mapping_v2."));
     }
     if server.certificates.is_some() {
-        return Err(Fault::bad_request(
-            "trusted_image_certificates: this cloud cannot verify the signatures of images.",
-        ));
+        return Err(Fault::bad_request(NO_SIGNATURES));
     }
     Ok(())
 }
 
 /// An id, which may be given as the last part of a link.
-fn last_part(text: &str) -> String {
+pub(super) fn last_part(text: &str) -> String {
     text.rsplit('/').next().unwrap_or_default().to_owned()
 }
 
-fn flavor(asked: Value) -> Result<String, Fault> {
+pub(super) fn flavor(asked: Value) -> Result<String, Fault> {
     let text = text_of(asked).filter(|text| !text.is_empty());
     let missing = || Fault::bad_request("Invalid input for field/attribute flavorRef: it must name a flavor");
     Ok(last_part(&text.ok_or_else(missing)?))
@@ -286,13 +285,19 @@ fn decoded(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(packed).ok()
 }
 
-fn user_data(asked: Option<String>) -> Result<Vec<u8>, Fault> {
+/// The user data of a server, in base64 as it was given.
+pub(super) fn user_data_of(reader: &store::Reader<'_>, server: servers::Server) -> Result<Option<String>, Fault> {
+    let data = reader.get::<servers::UserData>(&server.id)?.map(|(data, _)| data.content);
+    Ok(data.filter(|data| !data.is_empty()).map(|data| STANDARD.encode(data)))
+}
+
+pub(super) fn user_data(asked: Option<String>) -> Result<Vec<u8>, Fault> {
     decoded(&asked.unwrap_or_default()).ok_or_else(|| {
         Fault::bad_request("Invalid input for field/attribute user_data: it must be base64, at most 65535 characters")
     })
 }
 
-fn file(NewFile { path, contents }: NewFile) -> Result<File, Fault> {
+pub(super) fn file(NewFile { path, contents }: NewFile) -> Result<File, Fault> {
     let content = decoded(&contents);
     let content = content.ok_or_else(|| invalid("personality", &path, "The contents of this file must be base64"))?;
     Ok(File { path, content: content.into() })

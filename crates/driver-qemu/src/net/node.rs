@@ -99,6 +99,11 @@ impl Net for NodeNetworks {
         self.on("remove a network", move |node| node.remove(network)).await
     }
 
+    async fn stand_by(&self, nic: &Nic) -> Result<Card, DriverError> {
+        let (network, port) = (nic.network, nic.port);
+        self.on("make the tap of a port", move |node| node.stand_by(network, port)).await.map(Card::Tap)
+    }
+
     async fn plug(&self, nic: &Nic) -> Result<Card, DriverError> {
         let (network, port) = (nic.network, nic.port);
         self.on("plug a port", move |node| node.plug(network, port)).await.map(Card::Tap)

@@ -2,6 +2,7 @@
 
 mod infrastructure;
 mod joining;
+mod maintenance;
 mod placements;
 mod reach;
 mod reservations;
@@ -22,6 +23,7 @@ pub use infrastructure::{
     Backup, BackupCommand, Bus, BusCommand, Quorum, QuorumCommand, Restore, StoreArgs, StoreCommand,
 };
 pub use joining::{Init, JoinArgs, Token};
+pub use maintenance::{Emptying, Maintenance};
 pub use placements::{Replay, Sched, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
 pub use reservations::Reservations;
@@ -62,7 +64,7 @@ pub enum Command {
     /// Show operations that are running or stuck, and retry them.
     #[command(visible_alias = "operation")]
     Work(Work),
-    /// List nodes, and remove hosts from the cell.
+    /// List, drain and fence nodes, and remove hosts from the cell.
     Node(Nodes),
     /// Reserve capacity for future servers.
     Reservation(Reservations),
@@ -331,7 +333,15 @@ pub struct Nodes {
     #[command(flatten)]
     pub ask: Ask,
     #[command(subcommand)]
-    pub question: NodesQuestion,
+    pub command: NodesCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum NodesCommand {
+    #[command(flatten)]
+    Question(NodesQuestion),
+    #[command(flatten)]
+    Maintenance(Maintenance),
 }
 
 #[derive(Debug, Subcommand)]

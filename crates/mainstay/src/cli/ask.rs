@@ -1,6 +1,7 @@
 //! The operator's commands: asked over RPC with the operator's certificate, answered as tables or JSON.
 
 mod config;
+mod maintenance;
 mod members;
 mod placements;
 mod reach;
@@ -61,7 +62,7 @@ fn asked(ask: &Ask, output: Output, question: Question) -> anyhow::Result<Value>
 }
 
 /// Asks; the answer for people and as a value.
-fn exchange(home: &Home, question: Question) -> anyhow::Result<(String, Value)> {
+pub(super) fn exchange(home: &Home, question: Question) -> anyhow::Result<(String, Value)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(answer(home, question, Colours::of_stdout()))
 }
@@ -119,6 +120,9 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
         Question::Members(question) => {
             let channel = peers.channel(&target, &cx);
             members::ask(channel, question, world.wall(), colours).await.map_err(failed)?
+        }
+        Question::Maintenance(question) => {
+            maintenance::ask(peers.channel(&target, &cx), question).await.map_err(failed)?
         }
         Question::Reservations(question) => {
             let channel = peers.channel(&target, &cx);

@@ -1,6 +1,7 @@
 //! What operators can ask a running cell.
 
 use proto::join::v1 as join;
+use proto::maintenance::v1 as maintenance;
 use proto::operator::v1 as wire;
 use proto::reservation::v1 as reservation;
 
@@ -17,6 +18,7 @@ pub enum Question {
     Audit,
     Config(ConfigQuestion),
     Members(MembersQuestion),
+    Maintenance(MaintenanceQuestion),
     Reservations(ReservationsQuestion),
     Placements(PlacementsQuestion),
     Reach(wire::ExplainReachRequest),
@@ -41,6 +43,15 @@ pub enum MembersQuestion {
     RevokeToken(String),
     Members,
     Remove(join::RemoveMemberRequest),
+}
+
+/// About nodes that are emptied.
+#[derive(Debug)]
+pub enum MaintenanceQuestion {
+    Plan(maintenance::PlanRequest),
+    Drain(maintenance::DrainRequest),
+    Undrain(maintenance::UndrainRequest),
+    Fence(maintenance::FenceRequest),
 }
 
 /// About where servers are, why, and where they would be.

@@ -33,6 +33,7 @@ use store::{KeyRange, Record, View};
 use tonic::service::Routes;
 use world::World;
 
+use super::fencing::FencePrograms;
 use super::join::Reception;
 use super::logs::Logs;
 use super::membership::{self, Membership};
@@ -257,6 +258,8 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
         routes =
             routes.add_service(operator.service()).add_service(operator.placements()).add_service(operator.reach());
         routes = routes.add_service(operator::reservations::service(process.servers()));
+        let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
+        routes = routes.add_service(operator::maintenance::service(process.servers(), directory, programs));
     }
 
     server.started(routes.prepare());
@@ -376,6 +379,10 @@ fn start_scheduler(process: &Process) -> Arc<Scheduler> {
     scheduler
 }
 
+fn fence_programs(process: &Process) -> FencePrograms {
+    FencePrograms::new(&process.base.world, process.base.plan.home.path("fence"))
+}
+
 fn start_coordinator(process: &Process, attendance: &Arc<Attendance>) -> anyhow::Result<Arc<Coordinator>> {
     let home = process.base.plan.home.clone();
     let context = workflow::Context {
@@ -383,6 +390,7 @@ fn start_coordinator(process: &Process, attendance: &Arc<Attendance>) -> anyhow:
         scheduler: Target::any(Role::Scheduler),
         picks: process.networks.picks().clone(),
         vault: Vault::new(move || home.credentials_key()),
+        fencer: Arc::new(fence_programs(process)),
     };
     let works_max = |settings: &Settings| count(settings.get(&keys::WORKS_MAX));
     let options = Options { owner: process.base.plan.name.clone(), concurrent: works_max(&process.base.settings) };
@@ -399,5 +407,6 @@ fn start_coordinator(process: &Process, attendance: &Arc<Attendance>) -> anyhow:
     };
     nodes::push::start(view, ring, peers, attendance, settings, servers::guest::documents_of, others);
     servers::accept::reservations::keep(world, view, &process.base.plan.name, &process.owners());
+    fence_programs(process).watch(process.servers(), ring, directory, settings);
     Ok(coordinator)
 }

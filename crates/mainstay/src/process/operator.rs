@@ -5,6 +5,7 @@ mod backup;
 mod config;
 mod events;
 mod lookup;
+pub mod maintenance;
 mod nodes;
 mod operations;
 mod placements;

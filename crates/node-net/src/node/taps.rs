@@ -21,10 +21,20 @@ impl NodeNet {
     /// has been ensured with the port. The tap has a virtio header in front of each frame (`vnet_hdr`).
     pub fn plug(&self, id: NetworkId, port: PortId) -> Result<OwnedFd, NetError> {
         self.on_port(id, port, |namespace, planned, mtu| {
-            let tap = open_tap(namespace, planned, port)?;
+            let tap = open_tap(namespace, &planned.tap, port)?;
             self.enslave(namespace, planned, mtu)?;
             Ok(tap)
         })
+    }
+
+    /// The same for a guest that is still on another node: the tap leads nowhere until the network is ensured with the port.
+    pub fn stand_by(&self, id: NetworkId, port: PortId) -> Result<OwnedFd, NetError> {
+        let network = self.networks.of(&id);
+        let _one_at_a_time = network.lock();
+        let (namespace, name) = (self.tag.network(id), names::tap(port));
+        let tap = open_tap(&namespace, &name, port)?;
+        tools::ip_batch(Some(&namespace), &[format!("link set dev {name} alias {port}")])?;
+        Ok(tap)
     }
 
     /// Stands a pair of devices where the port's tap would be: its other end is `eth0` in the namespace `guest`, with
@@ -74,8 +84,7 @@ impl NodeNet {
 }
 
 #[expect(clippy::disallowed_methods, reason = "waits for another process of this machine on a thread that may block")]
-fn open_tap(namespace: &str, planned: &PlannedPort<'_>, port: PortId) -> Result<OwnedFd, NetError> {
-    let tap = &planned.tap;
+fn open_tap(namespace: &str, tap: &str, port: PortId) -> Result<OwnedFd, NetError> {
     let open = || {
         let mut tries = 0;
         loop {
@@ -88,7 +97,7 @@ fn open_tap(namespace: &str, planned: &PlannedPort<'_>, port: PortId) -> Result<
     };
     sys::in_namespace(&space::path(namespace), open).map_err(|source| {
         if source.kind() == io::ErrorKind::ResourceBusy {
-            NetError::Busy { port, tap: tap.clone() }
+            NetError::Busy { port, tap: tap.to_owned() }
         } else {
             NetError::Io { what: format!("open the tap {tap} of port {port}"), source }
         }

@@ -4,7 +4,7 @@ use identity::{Caller, ProjectId};
 use store::{Reader, Revision};
 
 use super::{AcceptError, Servers};
-use crate::server::{Server, ServerId};
+use crate::server::{Server, ServerId, VmState};
 
 impl Servers {
     /// A server that the caller may see.
@@ -27,6 +27,16 @@ pub(crate) fn changeable(reader: &Reader<'_>, caller: &Caller, id: &str) -> Resu
     permit(caller, &server)?;
     check_lock(caller, &server)?;
     Ok((server, revision))
+}
+
+/// Refuses `action` while something is being done to the server, or it is in none of these states.
+pub(super) fn in_state(action: &'static str, server: &Server, allowed: &[VmState]) -> Result<(), AcceptError> {
+    let (attribute, state) = match server.task {
+        Some(task) => ("task_state", task.as_str()),
+        None if allowed.contains(&server.state) => return Ok(()),
+        None => ("vm_state", server.vm_state()),
+    };
+    Err(AcceptError::WrongState { action, server: server.id, attribute, state })
 }
 
 /// Refuses to change a locked server, but for an administrator.

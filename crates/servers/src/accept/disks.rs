@@ -125,6 +125,7 @@ pub(super) fn give(
             is_new,
             is_fresh: false,
             loan: None,
+            turn: 0,
         };
         txn.create(attachment.key(), attachment.encode());
         given.push(attachment);

@@ -6,6 +6,7 @@ use proto::compute::state::v1::ServerWork;
 use store::Record;
 use telemetry::Cx;
 
+use super::access::in_state;
 use super::{AcceptError, Servers, changeable, note_action};
 use crate::fields::bytes;
 use crate::operation::{FOR_EVER, POWER, SNAPSHOT};
@@ -32,6 +33,13 @@ pub enum ServerAction {
         /// The image that awaits the upload.
         image: images::ImageId,
     },
+    /// The same, and then older backups of the server go.
+    Backup {
+        /// The image that awaits the upload.
+        image: images::ImageId,
+        /// How many of its type are kept.
+        keep: u32,
+    },
 }
 
 impl ServerAction {
@@ -44,6 +52,7 @@ impl ServerAction {
             ServerAction::Pause => "pause",
             ServerAction::Unpause => "unpause",
             ServerAction::Snapshot { .. } => "createImage",
+            ServerAction::Backup { .. } => "createBackup",
         }
     }
 
@@ -55,23 +64,19 @@ impl ServerAction {
             ServerAction::Reboot { hard: true } => Task::RebootingHard,
             ServerAction::Pause => Task::Pausing,
             ServerAction::Unpause => Task::Unpausing,
-            ServerAction::Snapshot { .. } => Task::Snapshotting,
+            ServerAction::Snapshot { .. } | ServerAction::Backup { .. } => Task::Snapshotting,
         }
     }
 
-    fn allowed_in(&self, server: &Server) -> bool {
+    fn allowed_in(&self) -> &'static [VmState] {
+        use VmState::{Active, Error, Paused, Stopped, Suspended};
         match self {
-            ServerAction::Start => server.state == VmState::Stopped,
-            ServerAction::Stop => matches!(server.state, VmState::Active | VmState::Error),
-            ServerAction::Reboot { hard: false } => server.state == VmState::Active,
-            ServerAction::Reboot { hard: true } => {
-                matches!(server.state, VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error)
-            }
-            ServerAction::Pause => server.state == VmState::Active,
-            ServerAction::Unpause => server.state == VmState::Paused,
-            ServerAction::Snapshot { .. } => {
-                matches!(server.state, VmState::Active | VmState::Stopped | VmState::Paused)
-            }
+            ServerAction::Start => &[Stopped],
+            ServerAction::Stop => &[Active, Error],
+            ServerAction::Reboot { hard: false } | ServerAction::Pause => &[Active],
+            ServerAction::Reboot { hard: true } => &[Active, Stopped, Paused, Suspended, Error],
+            ServerAction::Unpause => &[Paused],
+            ServerAction::Snapshot { .. } | ServerAction::Backup { .. } => &[Active, Stopped, Paused, Suspended],
         }
     }
 }
@@ -81,23 +86,13 @@ impl Servers {
     pub async fn ask(&self, cx: &Cx, caller: &Caller, id: &str, ask: &ServerAction) -> Result<Server, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (mut server, revision) = changeable(reader, caller, id)?;
-            if let Some(task) = server.task {
-                let attribute = "task_state";
-                return Err(AcceptError::WrongState {
-                    action: ask.name(),
-                    server: server.id,
-                    attribute,
-                    state: task.as_str(),
-                });
-            }
-            if !ask.allowed_in(&server) {
-                let (attribute, state) = ("vm_state", server.vm_state());
-                return Err(AcceptError::WrongState { action: ask.name(), server: server.id, attribute, state });
-            }
+            in_state(ask.name(), &server, ask.allowed_in())?;
             (server.task, server.updated) = (Some(ask.task()), cx.world().wall());
             txn.replace(server.key(), revision, server.encode());
             let (kind, image) = match ask {
-                ServerAction::Snapshot { image } => (SNAPSHOT, bytes(image.as_uuid())),
+                ServerAction::Snapshot { image } | ServerAction::Backup { image, .. } => {
+                    (SNAPSHOT, bytes(image.as_uuid()))
+                }
                 ServerAction::Start
                 | ServerAction::Stop
                 | ServerAction::Reboot { .. }
@@ -105,7 +100,8 @@ impl Servers {
                 | ServerAction::Unpause => (POWER, Bytes::new()),
             };
             let hard = matches!(ask, ServerAction::Reboot { hard: true });
-            let input = ServerWork { action: ask.name().to_owned(), hard, image, ..ServerWork::default() };
+            let keep = if let ServerAction::Backup { keep, .. } = ask { Some(*keep) } else { None };
+            let input = ServerWork { action: ask.name().to_owned(), hard, image, keep, ..ServerWork::default() };
             self.work(cx, reader, &server, kind, FOR_EVER, &input)?.begin(cx, txn);
             note_action(cx, caller, &server, ask.name(), txn);
             Ok(server)

@@ -15,7 +15,7 @@ use crate::needs::{self, Needs};
 use crate::server::{Card, Content, Hints};
 
 /// Bytes of user data, decoded, as Nova has it.
-const USER_DATA_BYTES_MAX: usize = 65_535;
+pub(super) const USER_DATA_BYTES_MAX: usize = 65_535;
 
 const MIB: u64 = 1024 * 1024;
 const GIB: u64 = 1024 * MIB;
@@ -49,16 +49,7 @@ pub(super) fn resolve(
     let flavor = flavor.filter(|flavor| caller.is_admin() || flavor.usable_by(Some(project)));
     let flavor = flavor.ok_or_else(|| invalid(format!("Flavor {} could not be found.", new.flavor)))?;
     let content = content(reader, caller, project, new, &flavor)?;
-    let key = match &new.key_name {
-        None => None,
-        Some(name) => {
-            let named = |name: &str| reader.get::<KeyPair>(&KeyPair::record_id(&caller.user_id, name));
-            // Old clients put spaces around names.
-            let found = named(name)?.map_or_else(|| named(name.trim()), |found| Ok(Some(found)))?;
-            let (pair, _) = found.ok_or_else(|| invalid("Invalid key_name provided.".into()))?;
-            Some((pair.name, pair.public_key))
-        }
-    };
+    let key = key(reader, caller, new.key_name.as_deref())?;
     if let Some(group) = &new.group {
         let found = reader.get::<ServerGroup>(group)?;
         if found.is_none_or(|(group, _)| group.project != *project) {
@@ -80,6 +71,20 @@ pub(super) fn resolve(
     Ok(ServerParts { flavor, content, key, groups, cards, hints: new.hints.seen_by(reader, caller)? })
 }
 
+/// Name and public key of the caller's key pair with this name.
+pub(super) fn key(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    name: Option<&str>,
+) -> Result<Option<(String, String)>, AcceptError> {
+    let Some(name) = name else { return Ok(None) };
+    let named = |name: &str| reader.get::<KeyPair>(&KeyPair::record_id(&caller.user_id, name));
+    // Old clients put spaces around names.
+    let found = named(name)?.map_or_else(|| named(name.trim()), |found| Ok(Some(found)))?;
+    let (pair, _) = found.ok_or_else(|| AcceptError::Invalid("Invalid key_name provided.".into()))?;
+    Ok(Some((pair.name, pair.public_key)))
+}
+
 fn content(
     reader: &Reader<'_>,
     caller: &Caller,
@@ -95,14 +100,25 @@ fn content(
             ..Content::of_volume()
         });
     }
-    let (invalid, id) = (|text: String| AcceptError::Invalid(text), &new.image);
+    image(reader, caller, project, (&new.image, new.disk.bus.as_deref()), flavor)
+}
+
+/// The image with this id, for a server of `flavor` whose disk is on `bus`, or on what the image says.
+pub(super) fn image(
+    reader: &Reader<'_>,
+    caller: &Caller,
+    project: &ProjectId,
+    (id, bus): (&str, Option<&str>),
+    flavor: &Flavor,
+) -> Result<Content, AcceptError> {
+    let invalid = |text: String| AcceptError::Invalid(text);
     let missing = || invalid(format!("Image {id} could not be found."));
     let id: images::ImageId = id.parse().map_err(|_| missing())?;
     let viewer =
         Viewer { project: Some(images::Project::new(project.as_str())), admin: caller.is_admin(), writes: false };
     let found = reader.get::<Image>(&id)?.map(|(image, _)| image).filter(|image| viewer.sees(image));
     let mut image = found.ok_or_else(missing)?;
-    image.properties.extend(new.disk.bus.clone().map(|bus| ("hw_disk_bus".to_owned(), bus)));
+    image.properties.extend(bus.map(|bus| ("hw_disk_bus".to_owned(), bus.to_owned())));
     let (Some(content), Some(format)) = (image.content(), image.disk_format) else {
         return Err(invalid(format!("Image {id} is not active.")));
     };
@@ -135,6 +151,7 @@ fn content(
         virtual_bytes: content.virtual_bytes,
         traits,
         hardware,
+        is_flat: false,
     })
 }
 

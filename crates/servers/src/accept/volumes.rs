@@ -10,6 +10,7 @@ use store::{Reader, Record, Revision, Rides, Txn};
 use telemetry::Cx;
 use volumes::{Attachment, AttachmentId, Phase, Shelf, Transfer, Volume, attachment};
 
+use super::access::in_state;
 use super::copies::snapshots_of;
 use super::{AcceptError, Servers, changeable, note_action, visible};
 use crate::fields::bytes;
@@ -56,7 +57,7 @@ impl Servers {
     ) -> Result<Attachment, AcceptError> {
         self.decide(cx, |reader, txn| {
             let (server, revision) = changeable(reader, caller, server)?;
-            settled("attach_volume", &server)?;
+            takes_volumes("attach_volume", &server)?;
             let (volume, volume_revision) = free_volume(reader, caller, &server, &new.volume)?;
             let others = attached_to(reader, &server)?;
             if others.len() >= ATTACHED_MAX {
@@ -66,7 +67,8 @@ impl Servers {
                 volume: volume.id,
                 id: AttachmentId::random(cx.world()),
                 server: server.id.guest(),
-                phase: Phase::Coming,
+                // A server without a host gets the volume with its next one.
+                phase: if server.node.is_some() { Phase::Coming } else { Phase::There },
                 goes_with_server: new.goes_with_server,
                 tag: new.tag.clone(),
                 device: device(&server, new.device.as_deref(), false, &others)?,
@@ -75,9 +77,16 @@ impl Servers {
                 is_new: false,
                 is_fresh: false,
                 loan: None,
+                turn: 0,
             };
-            txn.unchanged(server.key(), revision).unchanged(volume.key(), volume_revision);
+            // Written, so that whatever else is accepted for the server at this moment sees the volume.
+            txn.replace(server.key(), revision, server.encode()).unchanged(volume.key(), volume_revision);
             txn.create(attachment.key(), attachment.encode());
+            if attachment.phase == Phase::There {
+                txn.absent(coordinator::record::busy_key(&volume.id.to_string()));
+                super::note_done(cx, caller, &server, "attach_volume", txn);
+                return Ok(attachment);
+            }
             let input = VolumeWork { server: bytes(server.id.as_uuid()), ..VolumeWork::default() };
             self.on_volume(cx, reader, &volume, VOLUME_ATTACH, &input)?.begin(cx, txn);
             note_action(cx, caller, &server, "attach_volume", txn);
@@ -109,7 +118,7 @@ impl Servers {
             if attachment.phase == Phase::Leaving && !force {
                 return Ok(());
             }
-            settled("detach_volume", &server)?;
+            takes_volumes("detach_volume", &server)?;
             if attachment.is_root {
                 return Err(AcceptError::Forbidden("Cannot detach a root device volume".into()));
             }
@@ -147,7 +156,7 @@ impl Servers {
                 return Err(AcceptError::Conflict(format!("the volume {volume} is being detached")));
             }
             // Its node is told once what goes with a server that is deleted.
-            settled("update_volume", &server)?;
+            takes_volumes("update_volume", &server)?;
             txn.unchanged(server.key(), server_revision);
             txn.replace(attachment.key(), revision, Attachment { goes_with_server: !keep, ..attachment }.encode());
             Ok(())
@@ -211,6 +220,13 @@ impl Servers {
             if let Some((attachment, revision)) = reader.get::<Attachment>(&volume.id)? {
                 if attachment.phase != Phase::There {
                     return Err(busy(&volume));
+                }
+                if let Some((server, revision)) = reader.get::<Server>(&attachment.server)? {
+                    // Its node has to be told, and has to be the one that has it afterwards.
+                    if server.is_changing() {
+                        return Err(busy(&volume));
+                    }
+                    txn.unchanged(server.key(), revision);
                 }
                 if volume.is_read_only == Some(true) {
                     return Err(AcceptError::Invalid("A read-only volume grows only while no server has it.".into()));
@@ -361,17 +377,12 @@ pub(super) fn idle(reader: &Reader<'_>, volume: &Volume) -> Result<(), AcceptErr
 
 /// Refuses where the server is being changed, or nothing can be plugged in as it is.
 pub(super) fn settled(action: &'static str, server: &Server) -> Result<(), AcceptError> {
-    if let Some(task) = server.task {
-        let (attribute, state) = ("task_state", task.as_str());
-        return Err(AcceptError::WrongState { action, server: server.id, attribute, state });
-    }
-    match server.state {
-        VmState::Active | VmState::Stopped | VmState::Paused => Ok(()),
-        VmState::Building | VmState::Error => {
-            let (attribute, state) = ("vm_state", server.vm_state());
-            Err(AcceptError::WrongState { action, server: server.id, attribute, state })
-        }
-    }
+    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused])
+}
+
+/// The same for volumes, which a server can also get and lose while it is shelved.
+fn takes_volumes(action: &'static str, server: &Server) -> Result<(), AcceptError> {
+    in_state(action, server, &[VmState::Active, VmState::Stopped, VmState::Paused, VmState::Shelved])
 }
 
 /// What the API shows as the device: what was asked for, or the first that is free.

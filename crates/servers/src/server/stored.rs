@@ -13,7 +13,7 @@ use crate::flavor::Flavor;
 impl Record for Server {
     const TABLE: &'static str = "srv/server/";
     const ABOUT: About<Server> = About::new("server", WrittenBy::Both);
-    const VERSION: u8 = 2;
+    const VERSION: u8 = 3;
     type Stored = stored::Server;
 
     fn id(&self) -> String {
@@ -27,6 +27,10 @@ impl Record for Server {
             VmState::Stopped => stored::VmState::Stopped,
             VmState::Paused => stored::VmState::Paused,
             VmState::Error => stored::VmState::Error,
+            VmState::Resized => stored::VmState::Resized,
+            VmState::Rescued => stored::VmState::Rescued,
+            VmState::Suspended => stored::VmState::Suspended,
+            VmState::Shelved => stored::VmState::Shelved,
         };
         let (key_name, public_key) = self.key.clone().unwrap_or_default();
         stored::Server {
@@ -39,16 +43,10 @@ impl Record for Server {
             task: self.task.map(|task| task.as_str().to_owned()).unwrap_or_default(),
             flavor: Some(self.flavor.to_stored()),
             image_id: self.content.image.clone(),
-            content: Some(stored::Content {
-                sha256: self.content.sha256.clone(),
-                qcow2: self.content.format == DiskFormat::Qcow2,
-                format: format_to_stored(self.content.format).into(),
-                packed: self.content.packed,
-                size_bytes: self.content.size_bytes,
-                virtual_bytes: self.content.virtual_bytes,
-                traits: self.content.traits.clone(),
-                hardware: self.content.hardware.clone(),
-            }),
+            content: Some(stored::Content { image: String::new(), ..self.content.to_stored() }),
+            rescue: self.rescue.as_ref().map(Content::to_stored),
+            is_off: self.is_off,
+            shelf: self.shelf.map(|image| bytes(image.as_uuid())).unwrap_or_default(),
             key_name,
             public_key,
             metadata: self.metadata.clone(),
@@ -102,14 +100,17 @@ impl Record for Server {
             stored::VmState::Stopped => VmState::Stopped,
             stored::VmState::Paused => VmState::Paused,
             stored::VmState::Error => VmState::Error,
+            stored::VmState::Resized => VmState::Resized,
+            stored::VmState::Rescued => VmState::Rescued,
+            stored::VmState::Suspended => VmState::Suspended,
+            stored::VmState::Shelved => VmState::Shelved,
             stored::VmState::Unspecified => return Err(format!("no such state: {}", stored.state)),
         };
         let task = match stored.task.as_str() {
             "" => None,
             word => Some(Task::named(word).ok_or_else(|| format!("no such task: {word}"))?),
         };
-        let content = stored.content.unwrap_or_default();
-        let format = format_from_stored(&content);
+        let shelf = (!stored.shelf.is_empty()).then(|| uuid(&stored.shelf)).transpose()?;
         let fault = stored.fault.map(|fault| Fault {
             code: u16::try_from(fault.code).unwrap_or(500),
             message: fault.message,
@@ -125,16 +126,10 @@ impl Record for Server {
             state,
             task,
             flavor: Flavor::from_stored(stored.flavor.unwrap_or_default())?,
-            content: Content {
-                image: stored.image_id,
-                sha256: content.sha256,
-                format,
-                packed: content.packed,
-                size_bytes: content.size_bytes,
-                virtual_bytes: content.virtual_bytes,
-                traits: content.traits,
-                hardware: content.hardware,
-            },
+            content: Content { image: stored.image_id, ..Content::from_stored(stored.content.unwrap_or_default()) },
+            rescue: stored.rescue.map(Content::from_stored),
+            is_off: stored.is_off,
+            shelf: shelf.map(images::ImageId::from_uuid),
             key: given(stored.key_name).map(|name| (name, stored.public_key)),
             metadata: stored.metadata,
             security_groups: groups.collect(),
@@ -174,11 +169,46 @@ impl Record for Server {
     }
 
     /// The first release forgets files, tags of devices and hints, and that only an administrator may unlock the server. Hints
-    /// have done their work once it has a host.
+    /// have done their work once it has a host. Releases before servers could change do not know the states and tasks of that, and
+    /// would forget that a disk stands alone.
     fn version(&self) -> u8 {
+        if self.is_changing() || !self.state.is_plain() || self.content.is_flat || self.shelf.is_some() {
+            return 3;
+        }
         let has_tags = self.disk_tag.is_some() || self.cards.iter().any(|card| card.tag.is_some());
         let needs_hints = self.node.is_none() && self.hints != Hints::default();
         if has_tags || needs_hints || self.has_files || self.locked_by_admin { 2 } else { 1 }
+    }
+}
+
+impl Content {
+    pub(crate) fn to_stored(&self) -> stored::Content {
+        stored::Content {
+            image: self.image.clone(),
+            sha256: self.sha256.clone(),
+            qcow2: self.format == DiskFormat::Qcow2,
+            format: format_to_stored(self.format).into(),
+            packed: self.packed,
+            size_bytes: self.size_bytes,
+            virtual_bytes: self.virtual_bytes,
+            traits: self.traits.clone(),
+            hardware: self.hardware.clone(),
+            is_flat: self.is_flat,
+        }
+    }
+
+    pub(crate) fn from_stored(stored: stored::Content) -> Content {
+        Content {
+            format: format_from_stored(&stored),
+            image: stored.image,
+            sha256: stored.sha256,
+            packed: stored.packed,
+            size_bytes: stored.size_bytes,
+            virtual_bytes: stored.virtual_bytes,
+            traits: stored.traits,
+            hardware: stored.hardware,
+            is_flat: stored.is_flat,
+        }
     }
 }
 

@@ -12,8 +12,8 @@
 //! Undo is derived: `Build` by the order that removes the guest, whatever of it is there; `Claim` by returning whatever
 //! the claims of this server name.
 
-mod bind;
-mod disks;
+pub(super) mod bind;
+pub(super) mod disks;
 
 use std::time::Duration;
 
@@ -38,13 +38,13 @@ use crate::operation::{BOOT, BOOT_BOUND, BOOT_IN_PARTS, BOOT_WITH_VOLUMES, VERSI
 use crate::server::{Fault, Server, ServerId, Task, VmState};
 
 /// Nodes that one decision proposes: a lost race costs no second decision.
-const CANDIDATES: u32 = 4;
+pub(super) const CANDIDATES: u32 = 4;
 /// Nodes that are proposed and cannot do what is asked for, before a boot is given up: some filter is switched off then.
-const UNABLE_MAX: usize = 64;
+pub(super) const UNABLE_MAX: usize = 64;
 /// How long a server waits in a cell that has no host at all.
 const HOSTS_COME_WITHIN: Duration = Duration::from_secs(30);
 /// Nodes that are tried before a boot is given up.
-const NODES_TRIED_MAX: usize = 3;
+pub(super) const NODES_TRIED_MAX: usize = 3;
 
 /// The workflow in each of its versions.
 pub(super) fn workflows(context: &Context) -> [Workflow; 4] {
@@ -188,13 +188,7 @@ impl Claim {
         let request = SelectRequest { excluded, limit: CANDIDATES, ..request };
         let near = near.filter(|near| request.host.is_empty() && !request.excluded.contains(near));
         let near = near.map(|host| SelectRequest { host, ..request.clone() });
-        let mut client = SchedulerServiceClient::new(cx.peers.channel(&self.context.scheduler, &cx.cx));
-        // Choosing changes nothing, so whatever went wrong may be tried again.
-        let retry = |error: rpc::Error| StepError::Retry { reason: error.to_string(), unknown: false };
-        let mut select = async |request| {
-            let chosen = client.select(request).await.map_err(rpc::Error::from).map_err(retry)?;
-            Ok::<_, StepError>(chosen.into_inner())
-        };
+        let select = async |request| select(&self.context, cx, request).await;
         if let Some(near) = near {
             let chosen = select(near).await?;
             if !chosen.hosts.is_empty() {
@@ -205,7 +199,7 @@ impl Claim {
     }
 }
 
-enum Shortage {
+pub(super) enum Shortage {
     /// This node has no room any more.
     Capacity(ClaimError),
     /// The server's group does not allow this node any more.
@@ -296,6 +290,18 @@ impl Claim {
     }
 }
 
+/// Asks a scheduler.
+pub(super) async fn select(
+    context: &Context,
+    cx: &StepCx,
+    request: SelectRequest,
+) -> Result<SelectResponse, StepError> {
+    let mut client = SchedulerServiceClient::new(cx.peers.channel(&context.scheduler, &cx.cx));
+    // Choosing changes nothing, so whatever went wrong may be tried again.
+    let retry = |error: rpc::Error| StepError::Retry { reason: error.to_string(), unknown: false };
+    Ok(client.select(request).await.map_err(rpc::Error::from).map_err(retry)?.into_inner())
+}
+
 /// Returns what the server holds: its ports first, since they are accounted for by its claim.
 fn release(reader: &Reader<'_>, id: ServerId) -> Result<Advance, StepError> {
     if let Some(volumes) = disks::displace(reader, id)? {
@@ -323,7 +329,7 @@ async fn is_young(cx: &StepCx) -> Result<bool, StepError> {
     Ok(work.is_some_and(|(work, _)| Duration::from_micros(now) < until(work)))
 }
 
-fn no_valid_host(decision: &SelectResponse, last_error: &str) -> String {
+pub(super) fn no_valid_host(decision: &SelectResponse, last_error: &str) -> String {
     let reasons: Vec<String> =
         decision.refusals.iter().map(|refusal| format!("{} × {}", refusal.count, refusal.reason)).collect();
     let mut text = format!("No valid host was found. {}", reasons.join(", "));
@@ -359,7 +365,7 @@ impl Step<ServerWorkState> for Build {
         let password = common::asked(cx)?.admin_password;
         let built = cx.view.read(|reader| guest::build(reader, id, &password)).await?;
         let mut order: BuildOrder = built.map_err(StepError::fatal)?;
-        disks::borrow(&self.0, cx, id, &mut order).await?;
+        disks::borrow(&self.0, cx, (id, &state.node), &mut order).await?;
         let ordered = match common::order(&self.0, cx, &state.node, Act::Build(order)).await {
             Err(StepError::Retry { reason, unknown: true }) if planted::is(Bug::TriesAnotherNode) => {
                 OrderOutcome::Refused(reason)

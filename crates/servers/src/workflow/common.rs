@@ -16,13 +16,19 @@ use store::{DecodeError, Reader, Record, Revision, Txn};
 use volumes::attachment::BY_SERVER;
 use volumes::{Attachment, Phase, Volume};
 
-use super::Context;
+use super::boot::disks;
+use super::{Context, SHUTDOWN_GRACE};
 use crate::action::Action;
+use crate::fence::Fence;
 use crate::fields::bytes;
-use crate::server::{Server, ServerId};
+use crate::guest;
+use crate::server::{Server, ServerId, VmState};
 
 /// How long an order waits for a node that does not attend before the node counts as away.
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How long the answer to an order is waited for before it is sent again.
+pub(super) const ORDER_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The server that the work is about.
 pub(super) fn subject(cx: &StepCx) -> Result<ServerId, StepError> {
@@ -70,6 +76,23 @@ impl OrderOutcome {
         }
     }
 
+    /// A node that is away and fenced has refused.
+    pub(super) async fn unless_fenced(self, cx: &StepCx, node: &str) -> Result<OrderOutcome, StepError> {
+        if matches!(self, OrderOutcome::Away(_)) && cx.view.read(|reader| Fence::of(reader, node)).await??.is_some() {
+            return Ok(OrderOutcome::Refused(format!("the node {node} is fenced")));
+        }
+        Ok(self)
+    }
+
+    /// What the node has done, or why it has not; the order is sent until it has said.
+    pub(super) fn answered(self) -> Result<Result<wire::PerformResponse, String>, StepError> {
+        match self {
+            OrderOutcome::Done(response) => Ok(Ok(response)),
+            OrderOutcome::Refused(reason) => Ok(Err(reason)),
+            OrderOutcome::Away(reason) => Err(StepError::Retry { reason, unknown: true }),
+        }
+    }
+
     /// The same of an order that is given until it is done.
     pub(super) fn insisted(self) -> Result<wire::PerformResponse, StepError> {
         match self {
@@ -99,26 +122,84 @@ pub(super) async fn order_about(
     guest: &Uuid,
     act: wire::perform_request::Act,
 ) -> Result<OrderOutcome, StepError> {
+    let request = wire::PerformRequest { guest: bytes(guest), act: Some(act), ..wire::PerformRequest::default() };
+    perform(context, cx, node, request).await
+}
+
+/// The same as [`order`], and a node that is fenced has refused: whatever it did of the order has ended with its guests.
+pub(super) async fn order_unless_fenced(
+    context: &Context,
+    cx: &StepCx,
+    node: &str,
+    act: Act,
+) -> Result<OrderOutcome, StepError> {
+    order(context, cx, node, act).await?.unless_fenced(cx, node).await
+}
+
+/// Gives `node` an order about the server, with the networks and ports that `described` has.
+pub(super) async fn order_with(
+    context: &Context,
+    cx: &StepCx,
+    node: &str,
+    act: Act,
+    described: wire::Build,
+) -> Result<OrderOutcome, StepError> {
+    let (guest, wire::Build { networks, ports, .. }) = (bytes(subject(cx)?.as_uuid()), described);
+    let request = wire::PerformRequest { guest, act: Some(act), networks, ports, ..wire::PerformRequest::default() };
+    perform(context, cx, node, request).await
+}
+
+/// Has `node` stop the guest and make it what `server` says, in the way that `how` says.
+pub(super) async fn refit(
+    context: &Context,
+    cx: &StepCx,
+    node: &str,
+    (server, admin_password): (&Server, &str),
+    how: wire::Refit,
+) -> Result<OrderOutcome, StepError> {
+    let described = cx.view.read(|reader| guest::build_as(reader, server.clone(), admin_password)).await?;
+    let mut described = described.map_err(StepError::refused)?;
+    disks::borrow(context, cx, (server.id, node), &mut described).await?;
+    let act = Act::Refit(wire::Refit { spec: described.spec.take(), ..how });
+    order_with(context, cx, node, act, described).await
+}
+
+/// How long a guest's system may take to shut down, for an order.
+pub(super) fn grace_ms() -> u32 {
+    u32::try_from(SHUTDOWN_GRACE.as_millis()).unwrap_or(u32::MAX)
+}
+
+/// Where the agent of `node` answers; nothing if it is away.
+pub(super) async fn agent(context: &Context, cx: &StepCx, node: &str) -> Option<rpc::Target> {
     // An agent or a coordinator that was just started again needs a moment until they have found each other.
-    let arrival = context.attendance.arrival(node);
-    let Ok(target) = cx.cx.world().timeout(ARRIVAL_WAIT_MAX, arrival).await else {
+    cx.cx.world().timeout(ARRIVAL_WAIT_MAX, context.attendance.arrival(node)).await.ok()
+}
+
+/// Gives `request` to `node` in the name of this step.
+async fn perform(
+    context: &Context,
+    cx: &StepCx,
+    node: &str,
+    request: wire::PerformRequest,
+) -> Result<OrderOutcome, StepError> {
+    let Some(target) = agent(context, cx, node).await else {
         return Ok(OrderOutcome::Away(format!("the node {node} is away")));
     };
-    let opens = matches!(act, Act::Build(_) | Act::Start(_) | Act::Reboot(_) | Act::Attach(_));
-    let keys = if opens { cx.view.read(|reader| keys_of(context, reader, guest)).await?? } else { Vec::new() };
-    let request = wire::PerformRequest {
-        keys,
-        work: Some(wire::WorkRef {
-            work: bytes(cx.work.as_uuid()),
-            epoch: cx.epoch.as_u64(),
-            step: cx.order,
-            floor: cx.floor.as_u64(),
-            created: cx.created.as_u64(),
-        }),
-        guest: bytes(guest),
-        act: Some(act),
+    let guest = Uuid::from_slice(&request.guest).map_err(StepError::fatal)?;
+    let opens =
+        matches!(request.act, Some(Act::Build(_) | Act::Start(_) | Act::Reboot(_) | Act::Attach(_) | Act::Refit(_)));
+    let keys = if opens { cx.view.read(|reader| keys_of(context, reader, &guest)).await?? } else { Vec::new() };
+    let work = wire::WorkRef {
+        work: bytes(cx.work.as_uuid()),
+        epoch: cx.epoch.as_u64(),
+        step: cx.order,
+        floor: cx.floor.as_u64(),
+        created: cx.created.as_u64(),
     };
-    let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
+    let request = wire::PerformRequest { keys, work: Some(work), ..request };
+    // An order may be given late in a step that has waited.
+    let call = cx.cx.anew(ORDER_WAIT_MAX);
+    let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
     match client.perform(request).await.map_err(rpc::Error::from) {
         Ok(response) => Ok(OrderOutcome::Done(response.into_inner())),
         Err(error) => match error.verdict {
@@ -144,8 +225,7 @@ fn keys_of(context: &Context, reader: &Reader<'_>, guest: &Uuid) -> Result<Vec<w
 /// Whether anything of the server is on `node`, as the node says itself.
 pub(super) async fn has_guest(context: &Context, cx: &StepCx, node: &str) -> Result<bool, StepError> {
     let guest = bytes(subject(cx)?.as_uuid());
-    let arrival = context.attendance.arrival(node);
-    let Ok(target) = cx.cx.world().timeout(ARRIVAL_WAIT_MAX, arrival).await else {
+    let Some(target) = agent(context, cx, node).await else {
         return Err(StepError::Retry { reason: format!("the node {node} is away"), unknown: true });
     };
     let mut client = AgentServiceClient::new(cx.peers.channel(&target, &cx.cx));
@@ -209,4 +289,24 @@ pub(super) async fn finish_action_on(
 pub(super) fn note(state: &mut ServerWorkState, response: &wire::PerformResponse) {
     state.guest_state = response.state.unsigned_abs();
     state.run = response.run;
+}
+
+/// Takes into the record of a server what its node has said of its guest after an order, as a [`wire::GuestState`] and a run.
+pub(super) fn stands(server: &mut Server, told: i32, run: u64) {
+    let told = match wire::GuestState::try_from(told).unwrap_or_default() {
+        wire::GuestState::Running => VmState::Active,
+        wire::GuestState::Stopped => VmState::Stopped,
+        wire::GuestState::Paused => VmState::Paused,
+        wire::GuestState::Absent | wire::GuestState::Unspecified => return,
+    };
+    // News that a run has ended by itself may have come before the answer to an order about it.
+    let has_ended = server.run == run && (server.state == VmState::Stopped || server.is_off);
+    server.state = if has_ended { VmState::Stopped } else { told };
+    (server.run, server.is_off, server.fault) = (server.run.max(run), false, None);
+}
+
+/// Puts a server into a state that does not say whether its guest runs.
+pub(super) fn enter(server: &mut Server, state: VmState) {
+    server.is_off |= server.state == VmState::Stopped;
+    server.state = state;
 }

@@ -24,8 +24,9 @@ use crate::accept::charge::refund;
 use crate::accept::volumes::refund as refund_volume;
 use crate::action::Action;
 use crate::deleted::remember;
+use crate::migration::{Migration, Stage};
 use crate::operation::{DELETE, VERSION, VOLUME_DELETE};
-use crate::server::{Server, ServerId};
+use crate::server::{Server, ServerId, VmState};
 use crate::user_data::UserData;
 
 /// Operations that a volume needs that goes with its server.
@@ -130,6 +131,9 @@ impl Step<ServerWorkState> for Return {
         if let Some(txn) = cx.view.read(|reader| let_go(cx, reader, id)).await?? {
             return Ok(Advance::Again(txn));
         }
+        if let Some(txn) = cx.view.read(|reader| close_migrations(reader, id, cx.cx.world().wall())).await?? {
+            return Ok(Advance::Again(txn));
+        }
         cx.view.read(|reader| returned(reader, id, cx.cx.world().wall())).await?
     }
 
@@ -142,6 +146,7 @@ impl Step<ServerWorkState> for Return {
 /// its own operation's to free: that finds no server.
 fn let_go(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, StepError> {
     let mut txn = Txn::new();
+    let is_shelved = reader.get::<Server>(&id)?.is_some_and(|(server, _)| server.state == VmState::Shelved);
     for (attachment, revision) in common::attached(reader, id)? {
         if attachment.phase == Phase::Coming {
             continue;
@@ -151,7 +156,7 @@ fn let_go(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>,
         }
         txn.remove(attachment.key(), revision);
         let volume = reader.get::<Volume>(&attachment.volume)?.filter(|_| attachment.goes_with_server);
-        if attachment.loan.is_some() {
+        if attachment.loan.is_some() || is_shelved {
             match volume {
                 // Its data is elsewhere: it is deleted there like any other.
                 Some((volume, _)) => {
@@ -169,6 +174,19 @@ fn let_go(cx: &StepCx, reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>,
     Ok((txn.operations() > 0).then_some(txn))
 }
 
+/// Ends one of the server's migrations, or removes those that are over; nothing if only such are left that wait for a node.
+fn close_migrations(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Option<Txn>, StepError> {
+    let mut txn = Txn::new();
+    if let Some((open, revision)) = Migration::open(reader, id)? {
+        Migration { stage: Stage::Confirmed, ..open }.write(reader, (revision, now), &mut txn)?;
+        return Ok(Some(txn));
+    }
+    for (over, revision) in Migration::of(reader, id)?.iter().filter(|(it, _)| it.remains.is_none()).take(ROOM / 2) {
+        txn.remove(over.key(), *revision);
+    }
+    Ok((txn.operations() > 0).then_some(txn))
+}
+
 /// The next part of what the server held: its ports and actions as far as one transaction has room for them, and with the last
 /// of them all else. The server is there for its owner until then: nobody is told that it has gone while it still holds a
 /// network.
@@ -176,6 +194,13 @@ fn returned(reader: &Reader<'_>, id: ServerId, now: Wall) -> Result<Advance, Ste
     let found = reader.get::<Server>(&id)?;
     let mut rest = Txn::new();
     rest.delete(UserData::key_of(&id));
+    // These go when their nodes have answered, if the server has gone by then.
+    for (waiting, revision) in Migration::of(reader, id)? {
+        if waiting.remains.is_none() {
+            return Err(StepError::Retry { reason: "a migration has just ended".to_owned(), unknown: false });
+        }
+        rest.unchanged(waiting.key(), revision);
+    }
     let mut freed = Txn::new();
     let claim = placement::claim::release(reader, id.consumer(), &mut freed)?;
     if !planted::is(Bug::DeleteKeepsTheClaim) {

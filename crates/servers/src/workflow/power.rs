@@ -5,14 +5,12 @@
 
 use async_trait::async_trait;
 use coordinator::{Advance, Conclusion, Effect, Outcome, Step, StepCx, StepError, StepTime, Workflow};
-use proto::agent::v1::{GuestState, Pause, Reboot, Start, Stop, Unpause, perform_request::Act};
+use proto::agent::v1::{Pause, Reboot, Refit, Start, Stop, Unpause, perform_request::Act};
 use proto::compute::state::v1::{ServerWork, ServerWorkState};
 use store::{Record, Txn};
 
-use super::common;
-use super::{Context, SHUTDOWN_GRACE};
+use super::{Context, common};
 use crate::operation::{POWER, VERSION};
-use crate::server::VmState;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
     let steps: Vec<Box<dyn Step<ServerWorkState>>> = vec![Box::new(OnNode(context.clone())), Box::new(Note)];
@@ -20,7 +18,7 @@ pub(super) fn workflow(context: &Context) -> Workflow {
 }
 
 fn act(asked: &ServerWork) -> Result<Act, StepError> {
-    let grace_ms = if asked.hard { 0 } else { u32::try_from(SHUTDOWN_GRACE.as_millis()).unwrap_or(u32::MAX) };
+    let grace_ms = if asked.hard { 0 } else { common::grace_ms() };
     match asked.action.as_str() {
         "start" => Ok(Act::Start(Start {})),
         "stop" => Ok(Act::Stop(Stop { grace_ms })),
@@ -47,10 +45,19 @@ impl Step<ServerWorkState> for OnNode {
         let Some((server, _)) = common::server(cx).await? else {
             return Err(StepError::refused("the server is gone"));
         };
-        let Some(node) = server.node else {
+        let Some(node) = &server.node else {
             return Err(StepError::refused("the server is on no node"));
         };
-        let response = common::order(&self.0, cx, &node, act(&common::asked(cx)?)?).await?.tried(cx)?;
+        let volumes = cx.view.read(|reader| common::attached(reader, server.id)).await??;
+        // An evacuation that came to nothing has given its volumes other numbers than its node knows.
+        let is_renumbered = volumes.iter().any(|(attachment, _)| attachment.turn > 0);
+        let act = act(&common::asked(cx)?)?;
+        let ordered = if is_renumbered && matches!(act, Act::Start(_)) {
+            common::refit(&self.0, cx, node, (&server, ""), Refit { starts: true, ..Refit::default() }).await?
+        } else {
+            common::order(&self.0, cx, node, act).await?
+        };
+        let response = ordered.unless_fenced(cx, node).await?.tried(cx)?;
         common::note(state, &response);
         Ok(Advance::nothing())
     }
@@ -77,21 +84,8 @@ impl Step<ServerWorkState> for Note {
         let Some((mut server, revision)) = common::server(cx).await? else {
             return Err(StepError::fatal("the server is gone"));
         };
-        let told = i32::try_from(state.guest_state).ok().and_then(|number| GuestState::try_from(number).ok());
-        let told = match told.unwrap_or(GuestState::Unspecified) {
-            GuestState::Running => Some(VmState::Active),
-            GuestState::Stopped => Some(VmState::Stopped),
-            GuestState::Paused => Some(VmState::Paused),
-            GuestState::Absent | GuestState::Unspecified => None,
-        };
-        // News that a run has ended by itself may have come before the answer to an order about it.
-        let up = matches!(told, Some(VmState::Active | VmState::Paused));
-        let overtaken = up && server.run == state.run && server.state == VmState::Stopped;
-        if let (Some(told), false) = (told, overtaken) {
-            server.state = told;
-            server.fault = None;
-        }
-        (server.run, server.task) = (server.run.max(state.run), None);
+        common::stands(&mut server, state.guest_state.cast_signed(), state.run);
+        server.task = None;
         server.updated = cx.cx.world().wall();
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());

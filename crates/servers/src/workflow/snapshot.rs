@@ -5,11 +5,11 @@
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
-use images::DiskFormat;
+use images::{DiskFormat, Image, ImageId, Status, needed};
 use proto::agent::v1::{Snapshot as SnapshotOrder, perform_request::Act};
 use proto::compute::state::v1::ServerWorkState;
 use proto::volume::state::v1::VolumeWork;
-use store::{Record, Txn};
+use store::{DecodeError, Reader, Record, Revision, Txn};
 use volumes::Volume;
 
 use super::Context;
@@ -48,7 +48,7 @@ impl Step<ServerWorkState> for Upload {
             false => Vec::new(),
         };
         let Some((root, _)) = root.into_iter().find(|(attachment, _)| attachment.is_root) else {
-            common::order(&self.0, cx, &node, Act::Snapshot(SnapshotOrder { image })).await?.tried(cx)?;
+            common::order_unless_fenced(&self.0, cx, &node, Act::Snapshot(SnapshotOrder { image })).await?.tried(cx)?;
             return Ok(Advance::nothing());
         };
         let found = cx.view.read(|reader| reader.get::<Volume>(&root.volume)).await??;
@@ -65,6 +65,23 @@ impl Step<ServerWorkState> for Upload {
         // Reached only when the server is being deleted; a finished image stays its owner's.
         Ok(Advance::nothing())
     }
+}
+
+/// The most backups that one new one replaces.
+const REPLACED_MAX: usize = 16;
+
+/// The backups of the same server and type as `newest` beyond the last `keep`.
+fn replaced(reader: &Reader<'_>, newest: ImageId, keep: usize) -> Result<Vec<(Image, Revision)>, DecodeError> {
+    let Some((newest, _)) = reader.get::<Image>(&newest)? else { return Ok(Vec::new()) };
+    let is_alike = |other: &Image| {
+        let same = |name: &&str| other.properties.get(*name) == newest.properties.get(*name);
+        other.owner == newest.owner
+            && matches!(other.status, Status::Active(_))
+            && ["image_type", "instance_uuid", "backup_type"].iter().all(same)
+    };
+    let mut all: Vec<_> = reader.all::<Image>().filter_map(Result::ok).filter(|(image, _)| is_alike(image)).collect();
+    all.sort_by_key(|(image, _)| std::cmp::Reverse((image.id == newest.id, image.created)));
+    Ok(all.into_iter().skip(keep).filter(|(image, _)| !image.protected).take(REPLACED_MAX).collect())
 }
 
 struct Free;
@@ -86,6 +103,13 @@ impl Step<ServerWorkState> for Free {
         (server.task, server.updated) = (None, cx.cx.world().wall());
         let mut txn = Txn::new();
         txn.replace(server.key(), revision, server.encode());
+        let asked = common::asked(cx)?;
+        if let Some(keep) = asked.keep {
+            let newest = ImageId::from_uuid(crate::fields::uuid(&asked.image).map_err(StepError::fatal)?);
+            for (image, revision) in cx.view.read(|reader| replaced(reader, newest, keep as usize)).await?? {
+                txn.replace(image.key(), revision, needed::given_up(image, server.updated).encode());
+            }
+        }
         Ok(Advance::Done(txn))
     }
 

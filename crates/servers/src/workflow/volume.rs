@@ -35,7 +35,7 @@ use volumes::{Attachment, Phase, Volume};
 use super::Context;
 use crate::fields::uuid;
 use crate::reach;
-use crate::server::ServerId;
+use crate::server::{Server, ServerId};
 
 pub(super) fn workflows(context: &Context) -> [Workflow; 11] {
     [
@@ -58,6 +58,11 @@ async fn holder(cx: &StepCx, volume: &Volume) -> Result<Uuid, StepError> {
     let held = cx.view.read(|reader| reader.get::<Attachment>(&volume.id)).await??;
     // A node that lends a volume sees to it by itself.
     let held = held.filter(|(attachment, _)| attachment.phase != Phase::Coming && attachment.loan.is_none());
+    // One that is shelved has no guest.
+    let has_guest = |server| {
+        cx.view.peek(|reader| reader.get::<Server>(server)).is_ok_and(|it| it.is_none_or(|(it, _)| it.node.is_some()))
+    };
+    let held = held.as_ref().filter(|(attachment, _)| has_guest(&attachment.server));
     Ok(held.map_or(*volume.id.as_uuid(), |(attachment, _)| *attachment.server.as_uuid()))
 }
 

@@ -263,7 +263,7 @@ pub(super) async fn upload(cell: &Cell) {
     cell.exec.note("client", "upload a volume", &format!("{answer:?}"));
 }
 
-fn all<R: Record>(cell: &Cell) -> Vec<R> {
+pub(super) fn all<R: Record>(cell: &Cell) -> Vec<R> {
     let page = cell.store.durable().range(&KeyRange::prefix(R::TABLE.as_bytes()), usize::MAX);
     page.entries.iter().filter_map(|(_, entry)| Some(R::decode_entry(entry).ok()?.0)).collect()
 }

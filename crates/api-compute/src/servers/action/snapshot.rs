@@ -1,7 +1,7 @@
 //! `createImage`: an image of a server's disk.
 
 use api::Fault;
-use api::body::Name;
+use api::body::{Name, Text};
 use axum::response::Response;
 use images::{Change, ContainerFormat, DiskFormat, Image, ImageError, ImageId, Status, Viewer};
 use servers::accept::ServerAction;
@@ -9,7 +9,7 @@ use store::Rides;
 
 use super::{At, imaged};
 use crate::fault;
-use crate::kinds::Metadata;
+use crate::kinds::{Amount, Metadata};
 use crate::metadata::check_items;
 use crate::servers::records::with;
 
@@ -22,9 +22,36 @@ api::body! {
     }
 }
 
+api::body! {
+    /// An image that takes the place of older ones of the server.
+    pub(super) struct Backup {
+        "name" => name: Name,
+        /// Such as `daily`. Only backups of one type replace each other.
+        "backup_type" => kind: Text<0, 255>,
+        /// How many of them are kept, with this one.
+        "rotation" => keep: Amount<0>,
+        /// Properties of the image.
+        "metadata" => properties: Option<Metadata>,
+    }
+}
+
 impl At<'_> {
-    /// The image's record first: the work names it. If the server cannot be asked, the record goes again.
+    pub(super) async fn create_backup(&self, asked: Backup, id: Option<ImageId>) -> Result<Response, Fault> {
+        if with(self.cloud, self.caller, self.id, |_, server| Ok(server.boots_from_volume())).await? {
+            return Err(Fault::bad_request("Backup is not supported for volume-backed instances: back up the volume."));
+        }
+        let mut properties = asked.properties.unwrap_or_default();
+        properties.extend([("image_type".to_owned(), "backup".to_owned()), ("backup_type".to_owned(), asked.kind)]);
+        let keep = Some(u32::try_from(asked.keep).unwrap_or(u32::MAX));
+        self.take_image(Snapshot { name: asked.name, properties: Some(properties) }, id, keep).await
+    }
+
     pub(super) async fn create_image(&self, asked: Snapshot, id: Option<ImageId>) -> Result<Response, Fault> {
+        self.take_image(asked, id, None).await
+    }
+
+    /// The image's record first: the work names it. If the server cannot be asked, the record goes again.
+    async fn take_image(&self, asked: Snapshot, id: Option<ImageId>, keep: Option<u32>) -> Result<Response, Fault> {
         let server = with(self.cloud, self.caller, self.id, |_, server| Ok(server)).await?;
         let mut changes = vec![
             Change::Name(Some(asked.name)),
@@ -46,7 +73,8 @@ impl At<'_> {
         let viewer = Viewer { project: Some(owner), admin: self.caller.is_admin(), writes: true };
         let (call, mut span) = self.cloud.open(self.cx, "createImage", Some(self.id));
         let made = span.note(self.empty_image(&viewer, id, changes).await).map_err(fault::image)?;
-        let ask = ServerAction::Snapshot { image: made.id };
+        let image = made.id;
+        let ask = keep.map_or(ServerAction::Snapshot { image }, |keep| ServerAction::Backup { image, keep });
         if let Err(error) = span.note(self.cloud.servers.ask(&call, self.caller, self.id, &ask).await) {
             if let Err(error) = self.cloud.images.riding(None).delete(&viewer, made.id).await {
                 tracing_left(&error, &made.id);

@@ -21,7 +21,7 @@ pub fn service(servers: Servers) -> ReservationsServiceServer<impl ReservationsS
 
 struct Service(Servers);
 
-fn refused(error: AcceptError) -> Status {
+pub(super) fn refused(error: AcceptError) -> Status {
     match error {
         AcceptError::NotFound { .. } => Status::not_found(error.to_string()),
         AcceptError::Busy(reason) => unavailable(reason),

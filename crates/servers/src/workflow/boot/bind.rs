@@ -13,7 +13,12 @@ use crate::location::Neighbours;
 use crate::server::Server;
 
 /// Adds to `txn` what must still be true of `node` for `server`, and refuses the node if something is not.
-pub(super) fn bind(reader: &Reader<'_>, server: &Server, node: &Node, txn: &mut Txn) -> Result<(), Shortage> {
+pub(in crate::workflow) fn bind(
+    reader: &Reader<'_>,
+    server: &Server,
+    node: &Node,
+    txn: &mut Txn,
+) -> Result<(), Shortage> {
     to_group(reader, server, &node.name, txn)?;
     to_hints(reader, server, node)?;
     to_traits(reader, server, node, txn)

@@ -32,7 +32,7 @@ pub(super) fn place(
 }
 
 /// Takes the places back that [`place`] gave; nothing if there are none.
-pub(super) fn displace(reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, DecodeError> {
+pub(in crate::workflow) fn displace(reader: &Reader<'_>, id: ServerId) -> Result<Option<Txn>, DecodeError> {
     let mut txn = Txn::new();
     for attachment in attached(reader, id)? {
         place::take_back(reader, attachment, &mut txn)?;
@@ -73,10 +73,12 @@ pub(in crate::workflow) async fn lend_ahead(
 pub(in crate::workflow) async fn borrow(
     context: &Context,
     cx: &StepCx,
-    id: ServerId,
+    (id, node): (ServerId, &str),
     order: &mut Build,
 ) -> Result<(), StepError> {
-    for (turn, volume, attachment) in borrowed(cx, id).await? {
+    // A server that is moving may come to where a volume is.
+    let elsewhere = borrowed(cx, id).await?.into_iter().filter(|(_, volume, _)| volume.host() != Some(node));
+    for (turn, volume, attachment) in elsewhere {
         let lender = lend::lend(context, cx, (&volume, &attachment), turn).await?;
         let named = bytes(volume.id.as_uuid());
         let all = order.spec.iter_mut().flat_map(|spec| &mut spec.volumes);

@@ -63,7 +63,7 @@ pub(in crate::workflow) fn begin_beside(
     cx: &StepCx,
     reader: &Reader<'_>,
     (kind, subject): (&'static str, String),
-    input: &VolumeWork,
+    input: &impl Message,
     txn: &mut Txn,
 ) -> Result<(), StepError> {
     let (work, _) = reader.get::<Work>(&cx.work)?.ok_or_else(|| StepError::fatal("the work is gone"))?;
@@ -114,7 +114,7 @@ impl Step<()> for Tell {
 }
 
 /// Whether a node is named, and belongs to the cell.
-pub(super) async fn is_there(cx: &StepCx, node: &String) -> Result<bool, StepError> {
+pub(in crate::workflow) async fn is_there(cx: &StepCx, node: &String) -> Result<bool, StepError> {
     let found = cx.view.read(|reader| reader.get::<Node>(node)).await??;
     Ok(found.is_some_and(|(node, _)| !node.is_retired()))
 }

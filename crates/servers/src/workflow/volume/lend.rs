@@ -13,6 +13,11 @@ use crate::workflow::common;
 /// Where an agent answers that tells no address: all agents are in one process then.
 const HERE: &str = "127.0.0.1";
 
+/// The address of a node whose agent answers at `endpoint`.
+pub(in crate::workflow) fn host_of(endpoint: &str) -> &str {
+    endpoint.rsplit_once(':').map_or(HERE, |(host, _)| host.trim_matches(['[', ']']))
+}
+
 /// Has the node of `volume` lend it to that of the server, if that is another one.
 pub(in crate::workflow) async fn lend(
     context: &Context,
@@ -25,10 +30,9 @@ pub(in crate::workflow) async fn lend(
     let lent = common::order_about(context, cx, node, volume.id.as_uuid(), order).await?.tried(cx)?;
     let away = || StepError::Retry { reason: format!("the node {node} is away"), unknown: true };
     let endpoint = context.attendance.target(node).ok_or_else(away)?.endpoint;
-    let host = endpoint.rsplit_once(':').map_or(HERE, |(host, _)| host.trim_matches(['[', ']']));
     Ok(Some(Lender {
         node: node.to_owned(),
-        host: host.to_owned(),
+        host: host_of(&endpoint).to_owned(),
         port: u16::try_from(lent.port).map_err(StepError::fatal)?,
         key: loan.key.clone(),
     }))

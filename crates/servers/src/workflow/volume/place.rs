@@ -22,7 +22,7 @@ pub(in crate::workflow) struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    fn draw(&self) -> String {
+    pub(in crate::workflow) fn draw(&self) -> String {
         hex::encode(self.world.random::<KEY_BYTES>())
     }
 
@@ -58,6 +58,20 @@ impl From<DecodeError> for Misplaced {
     }
 }
 
+/// Refuses a node whose guests cannot have `volume`.
+pub(in crate::workflow) fn can_have(reader: &Reader<'_>, node: &Node, volume: &Volume) -> Result<(), Misplaced> {
+    let is_encrypted = volume.sealed.is_some() || kind::of(reader, volume.kind)?.encryption.is_some();
+    if is_encrypted && !node.facts.contains_key(ENCRYPTION) {
+        let why = format!("{} cannot have encrypted volumes: its agent is of an earlier release", node.name);
+        return Err(Misplaced::Unreached(why));
+    }
+    if volume.is_read_only == Some(true) {
+        reach::understands(reader, &node.name, Level::Volumes).map_err(Misplaced::Unreached)?;
+    }
+    let lacking = volume.pool.as_ref().and_then(|pool| reach::lacking(reader, node, pool));
+    lacking.map_or(Ok(()), |why| Err(Misplaced::Unreached(why)))
+}
+
 /// Adds to `txn` and to `room` that an attached volume gets its place on `node`. Returns whether anything changes by that.
 pub(in crate::workflow) fn give(
     (keys, reader): (&Keys<'_>, &Reader<'_>),
@@ -67,18 +81,8 @@ pub(in crate::workflow) fn give(
     txn: &mut Txn,
 ) -> Result<bool, Misplaced> {
     let Some((volume, volume_revision)) = reader.get::<Volume>(&attachment.volume)? else { return Ok(false) };
-    let is_encrypted = volume.sealed.is_some() || kind::of(reader, volume.kind)?.encryption.is_some();
-    if is_encrypted && !node.facts.contains_key(ENCRYPTION) {
-        let why = format!("{} cannot have encrypted volumes: its agent is of an earlier release", node.name);
-        return Err(Misplaced::Unreached(why));
-    }
-    if volume.is_read_only == Some(true) {
-        reach::understands(reader, &node.name, Level::Volumes).map_err(Misplaced::Unreached)?;
-    }
-    if let Some(pool) = &volume.pool {
-        if let Some(why) = reach::lacking(reader, node, pool) {
-            return Err(Misplaced::Unreached(why));
-        }
+    can_have(reader, node, &volume)?;
+    if volume.pool.is_some() {
         if volume.node.as_ref() == Some(&node.name) {
             return Ok(false);
         }

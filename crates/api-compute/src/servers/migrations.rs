@@ -1,0 +1,226 @@
+//! Migrations, for administrators: all that are remembered, and the live ones of a server that are under way.
+
+use api::time::iso_micro;
+use api::{Asked, Body, Caller, Fault, Json, Microversion, Param, Parameters, Path, RequestCx};
+use axum::extract::State;
+use http::StatusCode;
+use node_spec::Wish;
+use serde_json::{Value, json};
+use servers::Migration;
+use servers::migration::Way;
+
+use super::records::with;
+use crate::common::{self, Cloud, LIMIT, since};
+use crate::kinds::Anything;
+use crate::{Compute, fault};
+
+const PAGE_ENTRIES_MAX: usize = 1000;
+
+/// What the list of migrations can be asked for.
+pub(crate) struct OfMigrations;
+
+impl Parameters for OfMigrations {
+    const ALL: &'static [Param] = &[
+        Param::ignored("hidden", "No migration is hidden."),
+        Param::new("host", "The source or the destination."),
+        Param::new("instance_uuid", "The server."),
+        Param::new("migration_type", "`live-migration`, `migration`, `resize` or `evacuation`."),
+        Param::new("source_compute", "The source."),
+        Param::new("status", "Such as `running`, `finished`, `completed` or `error`."),
+        Param::new("user_id", "Who asked for it."),
+        Param::new("project_id", "The server's project."),
+        LIMIT,
+        Param::new("marker", "The `uuid` of the last migration of the page before."),
+        Param::new("changes-since", "The earliest time of the last change."),
+        Param::new("changes-before", "The latest time of the last change."),
+    ];
+}
+
+api::body! {
+    /// What is wished of a live migration.
+    pub(crate) struct Forced {
+        /// The guest is held until all of it has arrived. It must be there.
+        "force_complete" => force: Option<Anything>,
+    }
+}
+
+fn is_live_now(migration: &Migration) -> bool {
+    migration.way == Way::Live && !migration.stage.is_over()
+}
+
+/// What both forms of a migration have.
+fn common_part(migration: &Migration, version: Microversion) -> Value {
+    let mut out = json!({
+        "id": migration.number,
+        "status": migration.stage.word(),
+        "source_compute": migration.source,
+        "source_node": migration.source,
+        "dest_compute": migration.destination,
+        "dest_node": migration.destination,
+        "dest_host": migration.destination,
+        "created_at": iso_micro(migration.created),
+        "updated_at": iso_micro(migration.updated),
+    });
+    if version.at_least(2, 59) {
+        out["uuid"] = json!(migration.id.to_string());
+    }
+    if version.at_least(2, 80) {
+        out["user_id"] = json!(Some(&migration.user).filter(|user| !user.is_empty()));
+        out["project_id"] = json!(migration.project.as_str());
+    }
+    out
+}
+
+fn in_progress(migration: &Migration, version: Microversion) -> Value {
+    let (mut out, sent) = (common_part(migration, version), &migration.sent);
+    out["server_uuid"] = json!(migration.server.to_string());
+    let amounts = [
+        ("memory_total_bytes", sent.memory_total),
+        ("memory_processed_bytes", sent.memory_sent),
+        ("memory_remaining_bytes", sent.memory_left),
+        ("disk_total_bytes", sent.disk_total),
+        ("disk_processed_bytes", sent.disk_sent),
+        ("disk_remaining_bytes", sent.disk_total.saturating_sub(sent.disk_sent)),
+        ("expected_hold_ms", sent.hold_ms),
+    ];
+    for (name, amount) in amounts {
+        out[name] = json!(amount);
+    }
+    out
+}
+
+fn listed(migration: &Migration, cx: &RequestCx) -> Value {
+    let mut out = common_part(migration, cx.microversion);
+    out["instance_uuid"] = json!(migration.server.to_string());
+    // Flavors have no numbers here; one that is written as a number stands for itself.
+    out["old_instance_type_id"] = json!(migration.old_flavor.id.parse::<u32>().ok());
+    out["new_instance_type_id"] = json!(migration.new_flavor.id.parse::<u32>().ok());
+    if cx.microversion.at_least(2, 23) {
+        out["migration_type"] = json!(migration.way.word());
+        if is_live_now(migration) {
+            let path = format!("servers/{}/migrations/{}", migration.server, migration.number);
+            out["links"] = common::links(&cx.platform.public_url, &path);
+        }
+    }
+    out
+}
+
+/// `GET /os-migrations`
+pub(crate) async fn all(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: Caller,
+    Asked { pairs, .. }: Asked<OfMigrations>,
+) -> Result<Json<Value>, Fault> {
+    common::admin(&caller, "os_compute_api:os-migrations:index")?;
+    common::known::<OfMigrations>(&pairs, cx.microversion, 59)?;
+    let moment = |name: &str| {
+        let wrong = |text| Fault::bad_request(format!("Invalid input for query parameters {name}. Value: {text}"));
+        common::last(&pairs, name).map(|text| api::time::parse(text).ok_or_else(|| wrong(text))).transpose()
+    };
+    let (earliest, latest) = (moment("changes-since")?, moment("changes-before")?);
+    let is =
+        |name: &str, values: &[Option<&str>]| common::last(&pairs, name).is_none_or(|it| values.contains(&Some(it)));
+    let is_wanted = |it: &Migration| {
+        it.way != Way::Unshelve
+            && is("host", &[it.source.as_deref(), it.destination.as_deref()])
+            && is("source_compute", &[it.source.as_deref()])
+            && is("instance_uuid", &[Some(&it.server.to_string())])
+            && is("migration_type", &[Some(it.way.word())])
+            && is("status", &[Some(it.stage.word())])
+            && is("user_id", &[Some(&it.user)])
+            && is("project_id", &[Some(it.project.as_str())])
+            && earliest.is_none_or(|earliest| it.updated >= earliest)
+            && latest.is_none_or(|latest| it.updated <= latest)
+    };
+    let found = cloud.view.read(|reader| {
+        reader.all::<Migration>().filter_map(Result::ok).map(|(it, _)| it).filter(is_wanted).collect::<Vec<_>>()
+    });
+    let mut found = found.await?;
+    found.sort_by_key(|it| std::cmp::Reverse((it.number, it.id)));
+    let paged = common::page(&pairs).cut(found, PAGE_ENTRIES_MAX, |it| it.id.to_string())?;
+    let mut body = json!({ "migrations": paged.entries.iter().map(|it| listed(it, &cx)).collect::<Vec<_>>() });
+    if let Some(last) = paged.entries.last().filter(|_| paged.more && cx.microversion.at_least(2, 59)) {
+        body["migrations_links"] = common::next(&cx, "os-migrations", &pairs, &last.id.to_string());
+    }
+    Ok(Json(body))
+}
+
+async fn live_now(cloud: &Compute, caller: &Caller, id: &str) -> Result<Option<Migration>, Fault> {
+    let open = with(cloud, caller, id, |reader, server| Ok(Migration::open(reader, server.id)?)).await?;
+    Ok(open.map(|(it, _)| it).filter(is_live_now))
+}
+
+/// `GET /servers/{id}/migrations`
+pub(crate) async fn list(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<Value>, Fault> {
+    since(cx.microversion, 23)?;
+    common::admin(&caller, "os_compute_api:servers:migrations:index")?;
+    let found = live_now(&cloud, &caller, &id).await?;
+    Ok(Json(json!({ "migrations": Vec::from_iter(found.map(|it| in_progress(&it, cx.microversion))) })))
+}
+
+fn missing(id: &str, number: &str) -> Fault {
+    Fault::not_found(format!("In-progress live migration {number:.64} is not found for server {id}."))
+}
+
+/// `GET /servers/{id}/migrations/{number}`
+pub(crate) async fn show(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: Caller,
+    Path((id, number)): Path<(String, String)>,
+) -> Result<Json<Value>, Fault> {
+    since(cx.microversion, 23)?;
+    common::admin(&caller, "os_compute_api:servers:migrations:show")?;
+    let found = live_now(&cloud, &caller, &id).await?.filter(|it| it.number.to_string() == number);
+    Ok(Json(json!({ "migration": in_progress(&found.ok_or_else(|| missing(&id, &number))?, cx.microversion) })))
+}
+
+async fn steer(
+    cloud: &Compute,
+    cx: &RequestCx,
+    caller: &Caller,
+    (id, number): (String, String),
+    wish: Wish,
+) -> Result<StatusCode, Fault> {
+    let number = number.parse().map_err(|_| missing(&id, &number))?;
+    let (call, mut span) = cloud.open(cx, "steer a migration", Some(&id));
+    span.note(cloud.servers.steer(&call, caller, (&id, number), wish).await).map_err(fault::accept)?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+/// `DELETE /servers/{id}/migrations/{number}`: the server stays, unless it is too late for that.
+pub(crate) async fn abort(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: Caller,
+    Path(path): Path<(String, String)>,
+) -> Result<StatusCode, Fault> {
+    since(cx.microversion, 24)?;
+    common::admin(&caller, "os_compute_api:servers:migrations:delete")?;
+    steer(&cloud, &cx, &caller, path, Wish { abort: true, force: false }).await
+}
+
+/// `POST /servers/{id}/migrations/{number}/action`
+pub(crate) async fn force(
+    State(cloud): Cloud,
+    cx: RequestCx,
+    caller: Caller,
+    Path(path): Path<(String, String)>,
+    Body(asked): Body<Forced>,
+) -> Result<StatusCode, Fault> {
+    since(cx.microversion, 22)?;
+    common::admin(&caller, "os_compute_api:servers:migrations:force_complete")?;
+    asked.force.ok_or_else(|| Fault::bad_request("'force_complete' is a required property"))?;
+    steer(&cloud, &cx, &caller, path, Wish { abort: false, force: true }).await
+}
+
+/// The same that has happened.
+pub(crate) async fn forced() -> Result<StatusCode, Fault> {
+    Ok(StatusCode::ACCEPTED)
+}

@@ -1,0 +1,84 @@
+//! An operator's day: a host is drained, rebooted and filled again; then it dies and is fenced.
+
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use cell_tests::rig::outside::{BRIDGE, Outside};
+use cell_tests::rig::{Rig, Shape};
+use cell_tests::until;
+use serde_json::json;
+
+use crate::tenant::Tenant;
+use crate::witness::Witness;
+
+const SETTLED_WITHIN: Duration = Duration::from_secs(120);
+
+#[test]
+fn hosts_are_drained_and_fenced_under_their_servers() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let number = 2 + u8::try_from(std::process::id() % 250).expect("a small number");
+    let shape = Shape { control: 1, nodes: 2, real: true, small_disks: false };
+    let mut rig = Rig::build(number, dir.path(), shape, &mut |line| println!("{line}"));
+    let outside = Outside::make(&rig);
+    let [control, n1, n2] = &rig.hosts()[..] else { panic!("three hosts") };
+    let (control, n1, n2) = (control.clone(), n1.clone(), n2.clone());
+    rig.command(&control, &["config", "set", "network.physnets", &format!("physnet1:{BRIDGE}")]).unwrap();
+    let (admin, tenant) = (rig.admin(&control), Tenant::start(&rig, &control, dir.path()));
+    let (network, subnet) = tenant.network("shop", "10.77.1.0/24");
+    let public = tenant.leads_outside(&outside, &[&subnet]);
+    let web = tenant.server("web", &n1.name(), &network, &public);
+    let more = [
+        ("availability_zone", json!(format!("nova:{}", n1.name()))),
+        ("networks", json!([{ "uuid": network }])),
+        ("metadata", json!({ "HA_Enabled": "True" })),
+    ];
+    let it = Witness::start(&admin, "it", &more);
+    let (booted, said) = (tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), it.says());
+
+    // One session lasts until a second one tells it to end.
+    let session = "echo $$ > /tmp/session; until [ -e /tmp/end ]; do sleep 1; echo .; done; echo ended";
+    let through = |rig: &Rig, words: &[&str]| {
+        tenant.says(&web, "rm -f /tmp/end /tmp/session");
+        std::thread::scope(|scope| {
+            let open = scope.spawn(|| tenant.once(&web, session));
+            tenant.says(&web, "cat /tmp/session");
+            let said = rig.said(&control, words);
+            println!("{said}");
+            tenant.says(&web, "touch /tmp/end");
+            assert!(open.join().unwrap().expect("the session stays open").ends_with("ended"));
+            assert!(!said.contains("have not moved"));
+        });
+    };
+    through(&rig, &["node", "drain", &n1.name()]);
+    assert_eq!(it.host(), n2.name());
+    it.goes_on(&said);
+    rig.power_off(&n1);
+    rig.power_on(&n1);
+    rig.all_nodes_up(&control);
+    through(&rig, &["node", "undrain", &n1.name(), "--back"]);
+    assert_eq!(it.host(), n1.name());
+    it.goes_on(&said);
+    assert_eq!(tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
+
+    let refused = rig.command(&control, &["node", "fence", &n1.name(), "--is-off"]).unwrap_err();
+    assert!(refused.contains("its agent answers"), "{refused}");
+    let (program, heard) = (dir.path().join("fence_by_hand"), dir.path().join("heard"));
+    std::fs::write(&program, format!("#!/bin/sh\ncat > {}\n", heard.display())).unwrap();
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let programs = rig.home(&control).join("fence");
+    std::fs::create_dir(&programs).unwrap();
+    std::fs::write(programs.join(n1.name()), format!("agent={}\nplug=1\n", program.display())).unwrap();
+    rig.command(&control, &["config", "set", "node.fence_seconds", "5"]).unwrap();
+    rig.power_off(&n1);
+    until("the marked server is elsewhere", SETTLED_WITHIN, || {
+        if it.host() == n2.name() { Ok(()) } else { Err(it.host()) }
+    });
+    assert_eq!(std::fs::read_to_string(heard).unwrap(), "plug=1\naction=off\n");
+    assert_eq!((it.rests().as_str(), &it.says()["from"]), ("ACTIVE", &json!(0)));
+    println!("{}", rig.command(&control, &["node", "fence", &n1.name(), "--anew"]).expect("none is left"));
+    assert_ne!(tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
+
+    rig.power_on(&n1);
+    rig.all_nodes_up(&control);
+    until("the host has nothing of them any more", SETTLED_WITHIN, || rig.operator(&control, &["audit"]));
+}

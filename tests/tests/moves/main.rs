@@ -1,0 +1,10 @@
+//! Real guests that change and move. Each counts in its memory, on its own disk and on a volume, and says on its console whether the three
+//! agree.
+
+#[path = "../networks/tenant.rs"]
+#[expect(dead_code, reason = "the suite of networks needs more of a tenant")]
+mod tenant;
+
+mod changes;
+mod hosts;
+mod witness;
