@@ -13,11 +13,13 @@ mod idle;
 mod left;
 mod lists;
 mod liveness;
+mod migrations;
 mod moves;
 mod packets;
 mod placement;
 mod ports;
 mod reads;
+mod real_server;
 pub mod rpc;
 mod scheduler;
 mod store;
@@ -46,7 +48,7 @@ pub enum Figure {
     Tokens,
     /// Calls between processes, beside bare tonic.
     Rpc,
-    /// An endpoint that moves under load, beside bare tonic's balancing.
+    /// An endpoint that moves under load, beside bare tonic's balancing; servers that move, beside plain QEMU.
     Moves,
     /// Who could give what, and taking it: with a thousand and with ten thousand providers.
     Placement,
@@ -117,7 +119,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Allocations => allocations::measure(settings).await,
         Figure::Tokens => tokens::measure(settings).await,
         Figure::Rpc => rpc::measure().await,
-        Figure::Moves => moves::measure().await,
+        Figure::Moves => Ok(moves::measure().await?.into_iter().chain(migrations::measure(settings).await?).collect()),
         Figure::Placement => placement::measure(settings).await,
         Figure::Scheduler => scheduler::measure(settings).await,
         Figure::Store => store::measure(settings).await,

@@ -1,4 +1,4 @@
-//! The scenario `churn`: servers come, go, start and stop, and their project's limit is moved, while processes die and
+//! The scenario `churn`: servers come, go, start, stop and move, and their project's limit is moved, while processes die and
 //! disks, networks and drivers fail.
 //!
 //! Then everything is healed and nothing more is asked for: within bounded simulated time all work must have ended, and
@@ -6,6 +6,7 @@
 
 pub(crate) mod client;
 mod faults;
+mod mover;
 mod operator;
 mod oracle;
 mod planner;
@@ -136,6 +137,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
         world.spawn("client", client::run(Arc::clone(&storm), number));
     }
     world.spawn("operator", operator::run(Arc::clone(&storm)));
+    world.spawn("mover", mover::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("strangers", strangers::run(Arc::clone(&storm)));
     world.spawn("faults", faults::run(Arc::clone(&storm)));

@@ -49,6 +49,19 @@ fn import_of_staged_data_survives_crash_at_every_boundary() {
     survives_crash_at_every_boundary(Script::ImportStaged, 10);
 }
 
+#[test]
+fn guest_moves_once_whoever_is_killed() {
+    survives_crash_at_every_boundary(Script::Change(crate::sweep::Change::Live), 40);
+}
+
+#[test]
+fn every_change_of_a_server_does_what_it_says() {
+    for script in Script::all().filter(|script| matches!(script, Script::Change(_))) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.complaints, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
 fn survives_crash_at_every_boundary(script: Script, least: usize) {
     let boundaries = trial::run(script, 1, &[]).points.len();
     assert!(boundaries > least, "{} has {boundaries} boundaries only", script.name());

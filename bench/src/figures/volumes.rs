@@ -4,18 +4,16 @@
 //! Both guests measure by their own clocks what they write, and say on their consoles when a disk comes and goes. They take turns.
 
 mod copies;
-mod server;
 mod storage;
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use http::Method;
 use serde_json::json;
 
-use self::server::{PAUSE, SAYS_WITHIN, Server};
 use self::storage::Storage;
+use super::real_server::{PAUSE, SAYS_WITHIN, Server};
 use crate::Settings;
 use crate::api::{Admin, text};
 use crate::cell::{Cell, Plan};
@@ -99,10 +97,10 @@ async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<
     let nodes = cell.operator(&["node", "list"]).await?;
     let (host, other) = (text(&nodes, "/0/name")?, text(&nodes, "/1/name")?);
     let volume = storage.volume(cell, &mut admin, &other).await?;
-    let mut server = Server::start(&mut admin, &host, SCRIPT).await?;
-    let (system, config) = files(cell, &host, &server.id)?;
+    let mut server = Server::start(&mut admin, (&host, "m1.tiny"), SCRIPT).await?;
+    let (system, config) = server.files(cell, &host)?;
     let dir = cell.home().with_file_name("bare");
-    let mut bare = Guest::start(&dir, &system, &config)?;
+    let mut bare = Guest::start(&dir, (&system, &config), &["-m", "128M"])?;
     server.says("bench: ready.").await?;
     says(&bare, "bench: ready.").await?;
     let data = storage.bare(&mut bare)?;
@@ -169,7 +167,7 @@ async fn with_a_guest(cell: &mut Cell, storage: &Storage) -> anyhow::Result<Vec<
     Ok(rows)
 }
 
-async fn says(bare: &Guest, what: &str) -> anyhow::Result<String> {
+pub(super) async fn says(bare: &Guest, what: &str) -> anyhow::Result<String> {
     let begun = Instant::now();
     while begun.elapsed() < SAYS_WITHIN {
         let said = bare.said();
@@ -189,12 +187,4 @@ fn written(said: &str) -> anyhow::Result<Vec<(f64, f64)>> {
         Ok((SMALL_MIB * 256.0 / (small - begun), STREAM_MIB / (stream - small)))
     };
     said.lines().filter_map(|line| line.split_once("bench: wrote ")).map(|(_, times)| round(times)).collect()
-}
-
-/// The system and the disk of configuration of a server of this cell.
-fn files(cell: &Cell, host: &str, server: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
-    let agent = cell.home().join("agents").join(host);
-    let images = std::fs::read_dir(agent.join("images"))?.filter_map(Result::ok).map(|entry| entry.path());
-    let system = images.into_iter().find(|path| path.extension().is_none()).context("the image is in the cache")?;
-    Ok((system, agent.join("guests").join(server).join("config.iso")))
 }

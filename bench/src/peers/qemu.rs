@@ -22,8 +22,8 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Starts it in `dir` from a system, with a disk of configuration.
-    pub fn start(dir: &Path, system: &Path, config: &Path) -> anyhow::Result<Guest> {
+    /// Starts it in `dir` from a system, with a disk of configuration, and with `more` on its command line.
+    pub fn start(dir: &Path, (system, config): (&Path, &Path), more: &[&str]) -> anyhow::Result<Guest> {
         std::fs::create_dir_all(dir)?;
         let (disk, monitor) = (dir.join("disk.qcow2"), dir.join("monitor"));
         tool(
@@ -33,8 +33,9 @@ impl Guest {
             |file: &Path, format: &str, more: &str| format!("if=virtio,format={format},file={}{more}", file.display());
         let qemu = Command::new("qemu-system-x86_64")
             .args(["-nodefaults", "-display", "none", "-machine", "pc", "-accel", "tcg,thread=multi,tb-size=128"])
-            .args(["-cpu", "Westmere", "-smp", "1", "-m", "128M"])
-            .args(["-drive", &drive(&disk, "qcow2", "")])
+            .args(["-cpu", "Westmere", "-smp", "1"])
+            .args(more)
+            .args(["-drive", &drive(&disk, "qcow2", ",node-name=disk")])
             .args(["-drive", &drive(config, "raw", ",readonly=on")])
             .args(["-serial", &format!("file:{}", dir.join("console").display())])
             .args(["-qmp", &format!("unix:{},server=on,wait=off", monitor.display())])
@@ -55,9 +56,14 @@ impl Guest {
         Ok(guest)
     }
 
+    /// The file of its console.
+    pub fn console(&self) -> PathBuf {
+        self.dir.join("console")
+    }
+
     /// What it has said on its console.
     pub fn said(&self) -> String {
-        let text = std::fs::read(self.dir.join("console")).unwrap_or_default();
+        let text = std::fs::read(self.console()).unwrap_or_default();
         String::from_utf8_lossy(&text).into_owned()
     }
 
@@ -83,12 +89,77 @@ impl Guest {
 
     /// Gives QEMU's monitor a command.
     pub fn tell(&mut self, command: &str, arguments: &Value) -> anyhow::Result<()> {
+        self.ask(command, arguments).map(drop)
+    }
+
+    /// Asks until the answer is as wanted.
+    fn awaits(&mut self, question: &str, is_so: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        loop {
+            let answer = self.ask(question, &json!({}))?;
+            if is_so(&answer) {
+                return Ok(());
+            }
+            if begun.elapsed() > UP_WITHIN {
+                bail!("{question}: {answer}");
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    /// Moves it with its disk to `to`, which was started with `-S -incoming defer`, encrypted. Before QEMU 9 an emulated guest must be held.
+    pub fn move_to(&mut self, to: &mut Guest) -> anyhow::Result<()> {
+        let (disks, memory) = (crate::cell::free_address()?, format!("tcp:{}", crate::cell::free_address()?));
+        std::fs::write(to.dir.join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
+        let (id, dir) = (format!("key{}", disks.port()), to.dir.clone());
+        for (guest, endpoint) in [(&mut *self, "client"), (&mut *to, "server")] {
+            guest.tell(
+                "object-add",
+                &json!({ "qom-type": "tls-creds-psk", "id": id, "dir": dir, "endpoint": endpoint }),
+            )?;
+            guest.tell("migrate-set-parameters", &json!({ "tls-creds": id, "max-bandwidth": 1_u64 << 40 }))?;
+        }
+        let (host, port) = (disks.ip().to_string(), disks.port().to_string());
+        to.tell(
+            "nbd-server-start",
+            &json!({ "addr": { "type": "inet", "data": { "host": host, "port": port } }, "tls-creds": id }),
+        )?;
+        to.tell("block-export-add", &json!({ "type": "nbd", "id": "disk", "node-name": "disk", "writable": true }))?;
+        to.tell("migrate-incoming", &json!({ "uri": memory }))?;
+        let server = json!({ "type": "inet", "host": host, "port": port });
+        self.tell(
+            "blockdev-add",
+            &json!({ "driver": "nbd", "node-name": "there", "server": server, "export": "disk", "tls-creds": id }),
+        )?;
+        self.tell(
+            "blockdev-mirror",
+            &json!({ "job-id": "mirror", "device": "disk", "target": "there", "sync": "top" }),
+        )?;
+        self.awaits("query-block-jobs", |jobs| jobs[0]["ready"] == true)?;
+        self.tell(
+            "migrate-set-capabilities",
+            &json!({ "capabilities": [{ "capability": "pause-before-switchover", "state": true }] }),
+        )?;
+        if self.ask("query-version", &json!({}))?["qemu"]["major"].as_u64() < Some(9) {
+            self.tell("stop", &json!({}))?;
+        }
+        self.tell("migrate", &json!({ "uri": memory }))?;
+        self.awaits("query-migrate", |it| it["status"] == "pre-switchover")?;
+        self.tell("block-job-cancel", &json!({ "device": "mirror" }))?;
+        self.awaits("query-block-jobs", |jobs| jobs[0].is_null())?;
+        self.tell("migrate-continue", &json!({ "state": "pre-switchover" }))?;
+        to.awaits("query-status", |it| it["status"] == "paused")?;
+        to.tell("nbd-server-stop", &json!({}))?;
+        to.tell("cont", &json!({}))
+    }
+
+    fn ask(&mut self, command: &str, arguments: &Value) -> anyhow::Result<Value> {
         let line = json!({ "execute": command, "arguments": arguments });
         writeln!(self.monitor.get_mut(), "{line}")?;
         loop {
             let answer = self.next()?;
-            if answer.get("return").is_some() {
-                return Ok(());
+            if let Some(value) = answer.get("return") {
+                return Ok(value.clone());
             }
             if answer.get("error").is_some() {
                 bail!("{command}: {answer}");

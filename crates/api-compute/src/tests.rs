@@ -199,7 +199,8 @@ async fn server_actions_depend_on_its_state() {
     let action = format!("{path}/action");
     let act = |version: &'static str, body: Value| cloud.send(BLUE, version, "POST", &action, body);
     act("2.1", json!({ "os-stop": null })).await.is(409);
-    act("2.1", json!({ "rebuild": { "imageRef": cloud.image } })).await.is(501);
+    act("2.1", json!({ "rebuild": { "imageRef": cloud.image } })).await.is(409);
+    act("2.17", json!({ "trigger_crash_dump": null })).await.is(501);
     act("2.1", json!({ "dance": null })).await.is(400);
     act("2.1", json!({ "reboot": { "type": "GENTLE" } })).await.is(400);
     act("2.1", json!({ "os-resetState": { "state": "error" } })).await.is(403);

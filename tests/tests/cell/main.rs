@@ -13,6 +13,7 @@ mod image_imports;
 mod images_apart;
 mod joining;
 mod malformed;
+mod moves;
 mod no_capacity;
 mod operators;
 mod placements;

@@ -75,8 +75,10 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     });
     assert_eq!(std::fs::read_to_string(heard).unwrap(), "plug=1\naction=off\n");
     assert_eq!((it.rests().as_str(), &it.says()["from"]), ("ACTIVE", &json!(0)));
+    let fenced = std::time::Instant::now();
     println!("{}", rig.command(&control, &["node", "fence", &n1.name(), "--anew"]).expect("none is left"));
     assert_ne!(tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), booted);
+    println!("from the fence to a login elsewhere: {:.1} s", fenced.elapsed().as_secs_f64());
 
     rig.power_on(&n1);
     rig.all_nodes_up(&control);

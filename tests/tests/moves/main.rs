@@ -7,4 +7,5 @@ mod tenant;
 
 mod changes;
 mod hosts;
+mod storm;
 mod witness;

@@ -43,7 +43,7 @@ impl Witness {
         Witness { admin: admin.clone(), id }
     }
 
-    fn act(&self, action: &Value) -> cell_tests::Answer {
+    pub(crate) fn act(&self, action: &Value) -> cell_tests::Answer {
         self.admin.post(&format!("/compute/v2.1/servers/{}/action", self.id), action)
     }
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde_json::json;
 
-use super::server::Server;
 use crate::api::text;
+use crate::figures::real_server::Server;
 use crate::peers::qemu::tool;
 use crate::stats::median;
 use crate::table::{Aim, Row};

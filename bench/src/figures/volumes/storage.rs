@@ -10,9 +10,9 @@ use cell_tests::ceph::{Ceph, POOL};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::server::Server;
 use crate::api::{Admin, text};
 use crate::cell::Cell;
+use crate::figures::real_server::Server;
 use crate::peers::qemu::{Guest, tool};
 
 /// The cipher that Mainstay chooses too.

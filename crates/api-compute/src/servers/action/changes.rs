@@ -112,6 +112,11 @@ impl At<'_> {
             shown.server.content.clone_from(&to_be.content);
         }
         let mut server = json!(Whole(&around, &shown));
+        if !version.at_least(2, 75) {
+            let networks = server["addresses"].as_object_mut().into_iter().flat_map(|all| all.values_mut());
+            let addresses = networks.filter_map(Value::as_array_mut).flatten().filter_map(Value::as_object_mut);
+            addresses.for_each(|address| address.retain(|name, _| !name.starts_with("OS-EXT-")));
+        }
         if let Some(password) = password {
             server["adminPass"] = json!(password);
         }

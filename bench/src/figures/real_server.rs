@@ -1,13 +1,15 @@
 //! A server with a real guest, and what its tenant asks about its volumes.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use base64::Engine;
 use http::Method;
 use serde_json::{Value, json};
 
 use crate::api::{Admin, text};
+use crate::cell::Cell;
 use crate::http_client::Connection;
 
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
@@ -22,11 +24,11 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// One that runs `script`, on `host`.
-    pub(super) async fn start(admin: &mut Admin, host: &str, script: &str) -> anyhow::Result<Server> {
+    /// One of the flavor with this name that runs `script`, on `host`.
+    pub(super) async fn start(admin: &mut Admin, (host, flavor): (&str, &str), script: &str) -> anyhow::Result<Server> {
         let mut body: Value = serde_json::from_slice(&admin.server_in(&json!("none"), "default"))?;
         body["server"]["config_drive"] = json!(true);
-        body["server"]["flavorRef"] = json!(admin.flavor("m1.tiny").await?);
+        body["server"]["flavorRef"] = json!(admin.flavor(flavor).await?);
         body["server"]["availability_zone"] = json!(format!("nova:{host}"));
         body["server"]["user_data"] = json!(base64::engine::general_purpose::STANDARD.encode(script));
         let mut connection = admin.connect().await?;
@@ -36,6 +38,14 @@ impl Server {
         let path = format!("/compute/v2.1/servers/{}", server.id);
         server.becomes(&path, "/server/status", "ACTIVE").await?;
         Ok(server)
+    }
+
+    /// Its system and its disk of configuration, on `host` of this cell.
+    pub(super) fn files(&self, cell: &Cell, host: &str) -> anyhow::Result<(PathBuf, PathBuf)> {
+        let agent = cell.home().join("agents").join(host);
+        let images = std::fs::read_dir(agent.join("images"))?.filter_map(Result::ok).map(|entry| entry.path());
+        let system = images.into_iter().find(|path| path.extension().is_none()).context("the image is in the cache")?;
+        Ok((system, agent.join("guests").join(&self.id).join("config.iso")))
     }
 
     pub(super) async fn volume_is(&mut self, volume: &str, status: &str) -> anyhow::Result<()> {
