@@ -346,8 +346,10 @@ impl Tracker {
         let place = |seen: Option<&Seen>| seen.and_then(|seen| seen.place.clone());
         let (was, is) = (place(before), place(after));
         if was != is {
+            // Its own node hears of it only if it has come there from another.
+            let own = is.as_ref().map(|is| &is.node).filter(|node| was.as_ref().is_none_or(|was| was.node == **node));
             for network in before.iter().chain(&after).map(|seen| seen.network).collect::<BTreeSet<_>>() {
-                for node in self.nodes_reaching(network).filter(|node| is.as_ref().is_none_or(|is| is.node != **node)) {
+                for node in self.nodes_reaching(network).filter(|node| own != Some(*node)) {
                     out.on(node).places.insert((network, id));
                 }
             }

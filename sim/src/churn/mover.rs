@@ -62,7 +62,7 @@ async fn ask(
         (VmState::Resized, _, 0..50) => changes(ServerChange::ConfirmResize).await,
         (VmState::Resized, ..) => servers.revert_resize(&cx, &caller, id).await.map(|()| "revert"),
         (VmState::Rescued, ..) => changes(ServerChange::Unrescue).await,
-        (VmState::Suspended, _, 0..80) => changes(ServerChange::Resume).await,
+        (VmState::Suspended, _, 0..79) => changes(ServerChange::Resume).await,
         (VmState::Shelved, ..) => moves(NewMove::by(Way::Unshelve)).await,
         (_, _, 0..35) => moves(NewMove::by(Way::Live)).await,
         (_, _, 35..48) => moves(NewMove::by(Way::Cold)).await,

@@ -70,6 +70,11 @@ impl Receive {
     }
 }
 
+/// If the step is given up after this, there is something to undo.
+fn after_the_order(error: StepError) -> StepError {
+    if let StepError::Retry { reason, .. } = error { StepError::Retry { reason, unknown: true } } else { error }
+}
+
 #[async_trait]
 impl Step<MoveState> for Receive {
     fn name(&self) -> &'static str {
@@ -97,13 +102,13 @@ impl Step<MoveState> for Receive {
             };
             (state.disks_port, state.memory_port) = (reception.disks, reception.memory);
             state.endpoint = self.0.attendance.target(&state.to).map(|target| target.endpoint).unwrap_or_default();
-            moving = Moving::read(cx).await?;
+            moving = Moving::read(cx).await.map_err(after_the_order)?;
         }
         if !moving.is_revert() {
             moving.migration.stage = Stage::Running;
         }
         // On record before anything is sent: from then on nobody undoes this.
-        Ok(Advance::Done(moving.written(cx).await?))
+        Ok(Advance::Done(moving.written(cx).await.map_err(after_the_order)?))
     }
 
     async fn undo(&self, cx: &StepCx, state: &mut MoveState) -> Result<Advance, StepError> {

@@ -3,11 +3,13 @@
 //! Nodes remember their answers, so a coordinator that takes over comes to the same ones. What depends on a node being away is journalled
 //! before anything follows from it.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use coordinator::record::Work;
 use coordinator::{Advance, Effect, Step, StepCx, StepError};
+use futures_util::future::select;
 use node_spec::{Departure, Move, Power, Progress, Reception};
 use planted::Bug;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
@@ -124,15 +126,22 @@ impl Switch {
         })));
         let world = cx.cx.world();
         // It may last for hours, and whoever waits for its end must not be pausing then.
-        let answer = 'asked: loop {
-            let (mut asked, since) = (std::pin::pin!(self.ask(cx, &state.from, order.clone())), world.now());
-            while world.now().since(since) < ORDER_WAIT_MAX / 2 {
-                match world.timeout(STEER_EVERY, asked.as_mut()).await {
-                    Ok(answer) => break 'asked answer?,
-                    Err(_) => self.steer(cx, &state.from).await,
+        let asked = async {
+            loop {
+                if let Ok(answer) = world.timeout(ORDER_WAIT_MAX / 2, self.ask(cx, &state.from, order.clone())).await {
+                    break answer;
                 }
             }
         };
+        let steered = async {
+            loop {
+                world.sleep(STEER_EVERY).await;
+                self.steer(cx, &state.from).await;
+            }
+        };
+        // Both read the view: one that were not polled meanwhile could keep the other from that for ever.
+        let (answer, _) = select(pin!(asked), pin!(steered)).await.factor_first();
+        let answer = answer?;
         state.kept = answer.err().unwrap_or_default();
         Ok(())
     }
