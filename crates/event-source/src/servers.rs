@@ -17,7 +17,7 @@ const PREFIX: &str = "compute.instance";
 const DELETE: &str = "delete";
 
 /// What can be asked of a server: Nova's name of the action, its word in notifications, and the request for people.
-pub(crate) const ACTIONS: [(&str, &str, &str); 8] = [
+pub(crate) const ACTIONS: [(&str, &str, &str); 24] = [
     ("create", "create", "create the server"),
     (DELETE, "delete", "delete the server"),
     ("start", "power_on", "start the server"),
@@ -26,6 +26,22 @@ pub(crate) const ACTIONS: [(&str, &str, &str); 8] = [
     ("pause", "pause", "pause the server"),
     ("unpause", "unpause", "unpause the server"),
     ("createImage", "snapshot", "create an image of the server"),
+    ("createBackup", "backup", "back up the server"),
+    ("rebuild", "rebuild", "rebuild the server"),
+    ("rescue", "rescue", "rescue the server"),
+    ("unrescue", "unrescue", "end the server's rescue"),
+    ("suspend", "suspend", "suspend the server"),
+    ("resume", "resume", "resume the server"),
+    ("shelve", "shelve", "shelve the server"),
+    ("unshelve", "unshelve", "unshelve the server"),
+    ("resize", "resize", "resize the server"),
+    ("confirmResize", "resize_confirm", "confirm the server's resize"),
+    ("revertResize", "resize_revert", "revert the server's resize"),
+    ("migrate", "migrate", "move the server while it is stopped"),
+    ("live-migration", "live_migration", "move the server while it runs"),
+    ("live_migration_cancel", "live_migration_abort", "abort the server's live migration"),
+    ("live_migration_force_complete", "live_migration_force_complete", "hold the server until it has moved"),
+    ("evacuate", "evacuate", "evacuate the server"),
 ];
 
 /// Changes that were not requested, which are recorded as actions too: the event, and what has happened.

@@ -49,7 +49,7 @@ fn live() -> Value {
 }
 
 #[test]
-fn move_under_way_refuses_other_changes_and_ends_with_its_server() {
+fn move_refuses_other_changes_and_ends_with_its_server() {
     let cell = Cell::start(2);
     let admin = cell.admin();
     let volume = Storage(admin.clone()).create(&json!({ "size": 1 }));

@@ -78,7 +78,7 @@ impl Storage {
         let made = admin.connect().await?.ask(Method::POST, "/volume/v3/volumes", body.into()).await?;
         let volume = text(&made.json()?, "/volume/id")?;
         if matches!(self, Storage::Lent(..)) {
-            let mut first = Server::start(admin, other, "#!/bin/sh\n").await?;
+            let mut first = Server::start(admin, (other, "m1.tiny"), "#!/bin/sh\n").await?;
             first.attach(&volume).await?;
             first.volume_is(&volume, "in-use").await?;
             first.ask(Method::DELETE, &format!("/compute/v2.1/servers/{}", first.id), &Value::Null).await?;

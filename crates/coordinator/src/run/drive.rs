@@ -250,6 +250,8 @@ impl Drive<'_> {
         let error = result.as_ref().err().map(ToString::to_string);
         self.note(StepTime { name, undo: false, start: start.0, took, error });
         drop(span);
+        // Until its commit is through, nothing else says that a call has had its effect.
+        self.maybe_sent |= workflow.steps.effect(step) == Effect::Call && result.is_ok();
         match result {
             Ok(Advance::Done(txn)) if workflow.steps.effect(step) == Effect::Call && txn.ops.is_empty() => {
                 self.ahead = Some((step, state));

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_is_read_as_people_write_it_and_only_ever_switches_off() {
+    fn description_is_read_leniently_and_only_switches_off() {
         let text = "\u{feff}# rack 4\r\nAgent = fence_ipmilan\r\n\r\nip=10.0.0.4\r\npassword=a=b\r\n";
         assert_eq!(described(text), Ok(("fence_ipmilan", "ip=10.0.0.4\npassword=a=b\naction=off\n".to_owned())));
         assert_eq!(
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_fenced_when_it_has_been_away_for_long_and_most_are_not() {
+    fn node_is_fenced_when_it_is_long_away_and_most_are_not() {
         let at = |seconds: u64| Wall::from_micros(seconds * 1_000_000);
         let away = |since| Status::Unreachable { since: at(since), by: <_>::default() };
         let (long, short, left, minute) = (away(10), away(50), Status::Left { since: at(0) }, Duration::from_secs(60));

@@ -1,6 +1,6 @@
 //! `mainstay node drain`, `undrain` and `fence`.
 
-/// What all three have.
+/// The node, and how its servers move.
 #[derive(Debug, clap::Args)]
 pub struct Emptying {
     /// The name of the node.

@@ -69,7 +69,7 @@ impl Step<MoveState> for Switch {
         match self.1 {
             Part::Stop if sends && moving.migration.way != Way::Live => self.stop(cx, state).await?,
             Part::Send if sends && !is_kept => Box::pin(self.send(cx, &moving, state)).await?,
-            Part::Take if state.from != state.to => return self.take(cx, &moving, state).await.map(Advance::Done),
+            Part::Take if state.from != state.to => return self.take(cx, &moving, state).await,
             Part::Keep if sends && is_kept => self.keep(cx, &moving, state).await?,
             Part::Start => self.start(cx, &moving, state).await?,
             Part::Back if state.from == state.to && is_kept => self.back(cx, &moving, state).await?,
@@ -128,7 +128,9 @@ impl Switch {
         // It may last for hours, and whoever waits for its end must not be pausing then.
         let asked = async {
             loop {
-                if let Ok(answer) = world.timeout(ORDER_WAIT_MAX / 2, self.ask(cx, &state.from, order.clone())).await {
+                if let Ok(answer) =
+                    world.timeout(ORDER_WAIT_MAX / 2, Box::pin(self.ask(cx, &state.from, order.clone()))).await
+                {
                     break answer;
                 }
             }
@@ -172,8 +174,8 @@ impl Switch {
         let _asked_again_soon = steered.await;
     }
 
-    /// Finds out whether the server has moved, and returns the transaction that puts it on record.
-    async fn take(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<Txn, StepError> {
+    /// Finds out whether the server has moved, and puts that on record.
+    async fn take(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<Advance, StepError> {
         let (mut fence, is_live) = (Txn::new(), moving.migration.way == Way::Live);
         let is_refused = !state.kept.is_empty() && !planted::is(Bug::TakesWhatWasKept);
         let ordered = if is_refused {
@@ -194,12 +196,22 @@ impl Switch {
             OrderOutcome::Done(told) => {
                 note(state, &told);
                 state.kept.clear();
+                if is_refused {
+                    // It has the guest from the source, and not yet its ports.
+                    return Ok(Advance::Again(Txn::new()));
+                }
             }
-            OrderOutcome::Refused(reason) => state.kept = reason,
+            OrderOutcome::Refused(reason) if planted::is(Bug::KeepsWhatWasTaken) => state.kept = reason,
+            // A node also refuses what it cannot log. Only that the guest is gone from there lets the source go on.
+            OrderOutcome::Refused(reason) if is_refused => return Err(StepError::Retry { reason, unknown: false }),
+            OrderOutcome::Refused(reason) => {
+                (state.kept, state.was_offered) = (reason, true);
+                return Ok(Advance::Again(Txn::new()));
+            }
             OrderOutcome::Away(reason) => {
                 // A guest without its memory runs only by a later order, and one that its source has kept was never handed over.
                 let source = cx.view.read(|reader| Fence::of(reader, &state.from)).await??;
-                if is_live && (!is_refused || source.is_some()) {
+                if is_live && (!is_refused || state.was_offered || source.is_some()) {
                     let found = cx.view.read(|reader| Fence::of(reader, &state.to)).await??;
                     let waits = format!("{reason} and may run the guest: it has to come back, or to be fenced");
                     let (found, revision) = found.ok_or(StepError::Retry { reason: waits, unknown: true })?;
@@ -216,14 +228,17 @@ impl Switch {
             moving.migration.remains = Some(moving.at_destination(state));
         }
         fence.merge(moving.written(cx).await?);
-        Ok(fence)
+        Ok(Advance::Done(fence))
     }
 
     async fn keep(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<(), StepError> {
         let power = if state.is_outdated { Power::Off } else { moving_power(moving, state) };
         let keep = step(&Move::Keep { seat: moving.migration.seat, power });
-        if let Ok(told) = self.ask(cx, &state.from, keep).await? {
-            note(state, &told);
+        match self.ask(cx, &state.from, keep).await? {
+            Ok(told) => note(state, &told),
+            Err(_) if cx.view.read(|reader| Fence::of(reader, &state.from)).await??.is_some() => {}
+            // Nothing else would let the guest go on.
+            Err(reason) => return Err(StepError::Retry { reason, unknown: false }),
         }
         Ok(())
     }
