@@ -75,6 +75,7 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
     });
     assert_eq!(std::fs::read_to_string(heard).unwrap(), "plug=1\naction=off\n");
     assert_eq!((it.rests().as_str(), &it.says()["from"]), ("ACTIVE", &json!(0)));
+    #[expect(clippy::disallowed_methods, reason = "it is printed, and nothing depends on it")]
     let fenced = std::time::Instant::now();
     println!("{}", rig.command(&control, &["node", "fence", &n1.name(), "--anew"]).expect("none is left"));
     assert_ne!(tenant.says(&web, "cat /proc/sys/kernel/random/boot_id"), booted);

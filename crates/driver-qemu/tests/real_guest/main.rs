@@ -121,6 +121,10 @@ fn spec(world: &World, image: ImageRef) -> (GuestSpec, NetworkState) {
         beyond: Beyond::default(),
     };
     let spec = GuestSpec {
+        seat: 0,
+        stand: <_>::default(),
+        rescue: None,
+        is_flat: false,
         id,
         name: "one".into(),
         vcpus: 1,
