@@ -49,7 +49,7 @@ async fn description_tells_parameters_without_effect() {
         let all = document["paths"][path]["get"]["parameters"].as_array().unwrap();
         all.iter().find(|param| param["name"] == name).and_then(|param| param["description"].as_str()).unwrap()
     };
-    for (path, name) in [("/limits", "reserved"), ("/os-migrations", "host")] {
+    for (path, name) in [("/limits", "reserved"), ("/os-migrations", "hidden")] {
         assert!(told(path, name).starts_with("Without effect: "), "{path} {name}");
     }
     assert_eq!(told("/servers/detail", "uuid"), "The id. For administrators.");

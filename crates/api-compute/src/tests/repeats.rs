@@ -64,6 +64,7 @@ async fn cases(cloud: &Cloud) -> Vec<Case> {
         case(BLUE, "2.96", &action, json!({ "createImage": { "name": "i" } }), "/image_id"),
         case(BLUE, "2.96", &action, json!({ "os-start": null }), ""),
         case(BLUE, "2.1", &other, json!({ "os-stop": null }), ""),
+        case(ADMIN, "2.96", &format!("/servers/{id}/migrations/1/action"), json!({ "force_complete": null }), ""),
         case(BLUE, "2.96", &format!("/servers/{id}/metadata"), metadata.clone(), "/metadata/a"),
         case(BLUE, "2.96", &format!("/servers/{id}/os-interface"), json!({}), ""),
         case(
