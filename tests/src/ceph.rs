@@ -80,9 +80,9 @@ impl Ceph {
 
     /// Makes the cluster take no more writes, as if its disks were full, or take them again.
     pub fn fill(&self, is_full: bool) {
-        // It keeps to the highest of them.
+        // It keeps to the highest of them, and the tests have written little.
         for (ratio, usual) in [("nearfull", "0.85"), ("backfillfull", "0.9"), ("full", "0.95")] {
-            self.tool("ceph", &["osd", &format!("set-{ratio}-ratio"), if is_full { "0.0001" } else { usual }]);
+            self.tool("ceph", &["osd", &format!("set-{ratio}-ratio"), if is_full { "0.000001" } else { usual }]);
         }
     }
 

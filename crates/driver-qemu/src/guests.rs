@@ -240,10 +240,7 @@ impl Guests {
             return Ok(None);
         }
         let uid = dir.record()?.map_or(0, |record| record.uid);
-        let find = || match process::find_in(seen, guest, uid)? {
-            Some(found) => Ok(Some(found)),
-            None => process::find(guest, uid),
-        };
+        let find = || process::find(seen, (guest, uid), &dir.lock());
         match self.found(&dir.lock(), find).await? {
             Some((process, run)) => self.hold(guest, &dir, process, run, Phase::Up).map(Some),
             None => Ok(None),

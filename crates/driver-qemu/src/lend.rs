@@ -190,7 +190,7 @@ impl Guests {
         if !dir.path().exists() {
             return Ok(None);
         }
-        let find = || process::find(as_guest(volume), user(volume));
+        let find = || process::find(&[], (as_guest(volume), user(volume)), &dir.lock());
         match self.found(&dir.lock(), find).await? {
             Some((process, run)) => self.hold_lender(volume, process, run, Phase::Up).map(Some),
             None => Ok(None),

@@ -100,9 +100,29 @@ fn marked(pid: u32) -> Option<Marked> {
     Some(Marked { guest, run, pid, uid })
 }
 
-/// The process of `guest`, if one is there, held so that it stays the one that was found. `uid` is the guest's user.
-pub(crate) fn find(guest: GuestId, uid: u32) -> std::io::Result<Option<(Process, Run)>> {
-    find_in(&scan()?, guest, uid)
+/// The process of `guest` that has `lock`, if one is there, held so that it stays the one that was found. `uid` is the guest's user. It is
+/// looked for among `seen` first.
+pub(crate) fn find(
+    seen: &[Marked],
+    (guest, uid): (GuestId, u32),
+    lock: &Path,
+) -> std::io::Result<Option<(Process, Run)>> {
+    let among = |all: &[Marked]| {
+        let own: Vec<Marked> = all.iter().filter(|one| one.guest == guest && !lacks(one.pid, lock)).copied().collect();
+        find_in(&own, guest, uid)
+    };
+    among(seen)?.map_or_else(|| among(&scan()?), |found| Ok(Some(found)))
+}
+
+/// Whether a process is known not to have `lock` open. A guest that moves between two nodes of one machine has two processes there.
+fn lacks(pid: u32, lock: &Path) -> bool {
+    let (Ok(lock), Ok(open)) = (std::fs::metadata(lock), std::fs::read_dir(format!("/proc/{pid}/fd"))) else {
+        return false;
+    };
+    open.filter_map(Result::ok).all(|entry| match std::fs::metadata(entry.path()) {
+        Ok(file) => (file.dev(), file.ino()) != (lock.dev(), lock.ino()),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    })
 }
 
 pub(crate) fn find_in(all: &[Marked], guest: GuestId, uid: u32) -> std::io::Result<Option<(Process, Run)>> {

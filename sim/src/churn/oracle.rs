@@ -27,6 +27,8 @@ pub struct Known {
 /// What is known of everything that was asked.
 #[derive(Debug, Default)]
 pub struct Oracle {
+    /// Whether a host starts its guests again after a boot: those runs have numbers that no record knows.
+    pub resumes: bool,
     /// Servers by name.
     pub servers: BTreeMap<String, Known>,
     /// What was wrong already while it happened.

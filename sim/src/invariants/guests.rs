@@ -29,7 +29,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     }
     for (guest, server) in &scene.servers {
         let there = where_is.get(guest).and_then(|places| places.first()).copied();
-        if let Some(complaint) = differs(server, there) {
+        if let Some(complaint) = differs(server, there, scene.oracle.resumes) {
             complaints.push(complaint);
         }
     }
@@ -45,7 +45,7 @@ fn is_way_back(scene: &Scene<'_>, node: &str, guest: GuestId, seen: Observed) ->
     seen == Observed::Stopped && open.is_some_and(|(open, _)| open.other_node() == Some(node))
 }
 
-fn differs(server: &Server, there: Option<(&str, Observed)>) -> Option<String> {
+fn differs(server: &Server, there: Option<(&str, Observed)>, resumes: bool) -> Option<String> {
     let agrees = match (server.state, there) {
         (VmState::Building, _) => true,
         (VmState::Error | VmState::Shelved, None) => server.node.is_none(),
@@ -62,7 +62,9 @@ fn differs(server: &Server, there: Option<(&str, Observed)>) -> Option<String> {
         }
         (state, Some((node, observed))) => {
             let same = match observed {
-                Observed::Running(run) => state == VmState::Active && run.0 == server.run,
+                Observed::Running(run) => {
+                    state == VmState::Active && (run.0 == server.run || (resumes && run.0 > server.run))
+                }
                 Observed::Paused(run) => state == VmState::Paused && run.0 == server.run,
                 Observed::Stopped => matches!(state, VmState::Stopped | VmState::Suspended),
             };

@@ -181,6 +181,7 @@ impl Change {
 
     pub(super) async fn act(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
         if self == Change::Fence {
+            oracle.lock().resumes = true;
             switch_off(cell);
         } else if self == Change::Unfenced {
             disks::away(cell, Some("it"));

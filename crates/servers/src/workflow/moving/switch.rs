@@ -72,7 +72,8 @@ impl Step<MoveState> for Switch {
             Part::Take if state.from != state.to => return self.take(cx, &moving, state).await,
             Part::Keep if sends && is_kept => self.keep(cx, &moving, state).await?,
             Part::Start => self.start(cx, &moving, state).await?,
-            Part::Back if state.from == state.to && is_kept => self.back(cx, &moving, state).await?,
+            Part::Back if state.from == state.to && !state.trouble.is_empty() => self.halt(cx, state).await?,
+            Part::Back if state.from == state.to && is_kept => return self.back(cx, &moving, state).await,
             Part::Stop | Part::Send | Part::Take | Part::Keep | Part::Back => {}
         }
         Ok(Advance::nothing())
@@ -234,10 +235,19 @@ impl Switch {
     async fn keep(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<(), StepError> {
         let power = if state.is_outdated { Power::Off } else { moving_power(moving, state) };
         let keep = step(&Move::Keep { seat: moving.migration.seat, power });
-        match self.ask(cx, &state.from, keep).await? {
+        self.insist(cx, keep, state).await
+    }
+
+    /// A node that has refused an order may have left the guest running, and the records will say that it is stopped.
+    async fn halt(&self, cx: &StepCx, state: &mut MoveState) -> Result<(), StepError> {
+        self.insist(cx, Act::Stop(wire::Stop { grace_ms: common::grace_ms() }), state).await
+    }
+
+    /// Gives the source an order until it has done it, or is fenced.
+    async fn insist(&self, cx: &StepCx, act: Act, state: &mut MoveState) -> Result<(), StepError> {
+        match self.ask(cx, &state.from, act).await? {
             Ok(told) => note(state, &told),
             Err(_) if cx.view.read(|reader| Fence::of(reader, &state.from)).await??.is_some() => {}
-            // Nothing else would let the guest go on.
             Err(reason) => return Err(StepError::Retry { reason, unknown: false }),
         }
         Ok(())
@@ -275,13 +285,17 @@ impl Switch {
         Ok(())
     }
 
-    async fn back(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<(), StepError> {
+    async fn back(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<Advance, StepError> {
         let (disk, starts) = (DiskChange::Earlier.into(), power(state) != Power::Off);
         let how = wire::Refit { disk, starts, ..wire::Refit::default() };
         let ordered = common::refit(&self.0, cx, &state.from, (&moving.server, ""), how).await?;
-        if let Ok(told) = ordered.unless_fenced(cx, &state.from).await?.answered()? {
-            note(state, &told);
+        match ordered.unless_fenced(cx, &state.from).await?.answered()? {
+            Ok(told) => note(state, &told),
+            Err(reason) => {
+                state.trouble = reason;
+                return Ok(Advance::Again(Txn::new()));
+            }
         }
-        Ok(())
+        Ok(Advance::nothing())
     }
 }
