@@ -119,7 +119,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Allocations => allocations::measure(settings).await,
         Figure::Tokens => tokens::measure(settings).await,
         Figure::Rpc => rpc::measure().await,
-        Figure::Moves => Ok(moves::measure().await?.into_iter().chain(migrations::measure(settings).await?).collect()),
+        Figure::Moves => Ok(migrations::measure(settings).await?.into_iter().chain(moves::measure().await?).collect()),
         Figure::Placement => placement::measure(settings).await,
         Figure::Scheduler => scheduler::measure(settings).await,
         Figure::Store => store::measure(settings).await,

@@ -42,7 +42,14 @@ async fn moved(server: &mut Server, host: &str) -> anyhow::Result<f64> {
     let begun = Instant::now();
     let action = json!({ "os-migrateLive": { "host": host, "block_migration": "auto" } });
     server.ask(Method::POST, &format!("{path}/action"), &action).await?;
-    server.becomes(&path, "/server/OS-EXT-SRV-ATTR:host", host).await?;
+    while server.ask(Method::GET, &path, &Value::Null).await?["server"]["OS-EXT-SRV-ATTR:host"] != host {
+        if begun.elapsed() > SAYS_WITHIN {
+            bail!("the server does not come to {host}");
+        }
+        // A console reaches its file at once only while somebody reads it. A guest that is held may have none to read.
+        let _ticks = server.said().await;
+        tokio::time::sleep(PAUSE).await;
+    }
     let took = begun.elapsed().as_secs_f64() * 1000.0;
     server.becomes(&path, "/server/status", "ACTIVE").await?;
     Ok(took)
@@ -69,8 +76,9 @@ async fn fake(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let network = admin.large_network().await?;
     let mut body: Value = serde_json::from_slice(&admin.server(&network))?;
     body["server"]["availability_zone"] = json!(format!("nova:{}", hosts[0]));
-    body["server"]["min_count"] = json!(DRAINED - 1);
-    server.ask(Method::POST, "/compute/v2.1/servers", &body).await?;
+    for _ in 1..DRAINED {
+        server.ask(Method::POST, "/compute/v2.1/servers", &body).await?;
+    }
     cleared(&cell).await?;
     if admin.servers("ACTIVE").await?.len() != DRAINED {
         bail!("the node does not have {DRAINED} servers: {}", admin.fault().await?);
@@ -125,6 +133,9 @@ async fn real(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     for round in 1..=ROUNDS {
         let watch = held(console(&hosts[(round - 1) % 2]), console(&hosts[round % 2]));
         total.push(moved(&mut server, &hosts[round % 2]).await?);
+        while !watch.is_finished() {
+            server.said().await?;
+        }
         hold.push(ended(watch)?);
         cleared(&cell).await?;
 

@@ -109,27 +109,28 @@ impl Guest {
 
     /// Moves it with its disk to `to`, which was started with `-S -incoming defer`, encrypted. Before QEMU 9 an emulated guest must be held.
     pub fn move_to(&mut self, to: &mut Guest) -> anyhow::Result<()> {
-        let (disks, memory) = (crate::cell::free_address()?, format!("tcp:{}", crate::cell::free_address()?));
+        let disks = crate::cell::free_address()?;
         std::fs::write(to.dir.join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
-        let (id, dir) = (format!("key{}", disks.port()), to.dir.clone());
+        let dir = to.dir.clone();
         for (guest, endpoint) in [(&mut *self, "client"), (&mut *to, "server")] {
             guest.tell(
                 "object-add",
-                &json!({ "qom-type": "tls-creds-psk", "id": id, "dir": dir, "endpoint": endpoint }),
+                &json!({ "qom-type": "tls-creds-psk", "id": endpoint, "dir": dir, "endpoint": endpoint }),
             )?;
-            guest.tell("migrate-set-parameters", &json!({ "tls-creds": id, "max-bandwidth": 1_u64 << 40 }))?;
+            guest.tell("migrate-set-parameters", &json!({ "tls-creds": endpoint, "max-bandwidth": 1_u64 << 40 }))?;
         }
         let (host, port) = (disks.ip().to_string(), disks.port().to_string());
         to.tell(
             "nbd-server-start",
-            &json!({ "addr": { "type": "inet", "data": { "host": host, "port": port } }, "tls-creds": id }),
+            &json!({ "addr": { "type": "inet", "data": { "host": host, "port": port } }, "tls-creds": "server" }),
         )?;
         to.tell("block-export-add", &json!({ "type": "nbd", "id": "disk", "node-name": "disk", "writable": true }))?;
+        let memory = format!("tcp:{}", crate::cell::free_address()?);
         to.tell("migrate-incoming", &json!({ "uri": memory }))?;
         let server = json!({ "type": "inet", "host": host, "port": port });
         self.tell(
             "blockdev-add",
-            &json!({ "driver": "nbd", "node-name": "there", "server": server, "export": "disk", "tls-creds": id }),
+            &json!({ "driver": "nbd", "node-name": "there", "server": server, "export": "disk", "tls-creds": "client" }),
         )?;
         self.tell(
             "blockdev-mirror",

@@ -29,6 +29,9 @@ use crate::workflow::{Context, clear};
 /// How often the source is asked how far it is, and told what is wished.
 const STEER_EVERY: Duration = Duration::from_secs(1);
 
+/// Before an order is given anew that must be done and was refused.
+const REFUSED_PAUSE: Duration = Duration::from_secs(20);
+
 #[derive(Clone, Copy)]
 enum Part {
     Stop,
@@ -70,9 +73,9 @@ impl Step<MoveState> for Switch {
             Part::Stop if sends && moving.migration.way != Way::Live => self.stop(cx, state).await?,
             Part::Send if sends && !is_kept => Box::pin(self.send(cx, &moving, state)).await?,
             Part::Take if state.from != state.to => return self.take(cx, &moving, state).await,
-            Part::Keep if sends && is_kept => self.keep(cx, &moving, state).await?,
+            Part::Keep if sends && is_kept => return self.keep(cx, &moving, state).await,
             Part::Start => self.start(cx, &moving, state).await?,
-            Part::Back if state.from == state.to && !state.trouble.is_empty() => self.halt(cx, state).await?,
+            Part::Back if state.from == state.to && !state.trouble.is_empty() => return self.halt(cx, state).await,
             Part::Back if state.from == state.to && is_kept => return self.back(cx, &moving, state).await,
             Part::Stop | Part::Send | Part::Take | Part::Keep | Part::Back => {}
         }
@@ -86,6 +89,13 @@ impl Step<MoveState> for Switch {
 
 fn step(step: &Move) -> Act {
     Act::Move(step.into())
+}
+
+/// A node remembers its refusals: only an order with another number gets another answer.
+async fn anew(cx: &StepCx, reason: &str) -> Advance {
+    tracing::warn!(work = %cx.work, reason, "a node has refused what a move cannot do without, and is asked again");
+    cx.cx.world().sleep(REFUSED_PAUSE).await;
+    Advance::Again(Txn::new())
 }
 
 fn note(state: &mut MoveState, told: &wire::PerformResponse) {
@@ -204,7 +214,7 @@ impl Switch {
             }
             OrderOutcome::Refused(reason) if planted::is(Bug::KeepsWhatWasTaken) => state.kept = reason,
             // A node also refuses what it cannot log. Only that the guest is gone from there lets the source go on.
-            OrderOutcome::Refused(reason) if is_refused => return Err(StepError::Retry { reason, unknown: false }),
+            OrderOutcome::Refused(reason) if is_refused => return Ok(anew(cx, &reason).await),
             OrderOutcome::Refused(reason) => {
                 (state.kept, state.was_offered) = (reason, true);
                 return Ok(Advance::Again(Txn::new()));
@@ -232,25 +242,25 @@ impl Switch {
         Ok(Advance::Done(fence))
     }
 
-    async fn keep(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<(), StepError> {
+    async fn keep(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<Advance, StepError> {
         let power = if state.is_outdated { Power::Off } else { moving_power(moving, state) };
         let keep = step(&Move::Keep { seat: moving.migration.seat, power });
         self.insist(cx, keep, state).await
     }
 
     /// A node that has refused an order may have left the guest running, and the records will say that it is stopped.
-    async fn halt(&self, cx: &StepCx, state: &mut MoveState) -> Result<(), StepError> {
+    async fn halt(&self, cx: &StepCx, state: &mut MoveState) -> Result<Advance, StepError> {
         self.insist(cx, Act::Stop(wire::Stop { grace_ms: common::grace_ms() }), state).await
     }
 
     /// Gives the source an order until it has done it, or is fenced.
-    async fn insist(&self, cx: &StepCx, act: Act, state: &mut MoveState) -> Result<(), StepError> {
+    async fn insist(&self, cx: &StepCx, act: Act, state: &mut MoveState) -> Result<Advance, StepError> {
         match self.ask(cx, &state.from, act).await? {
             Ok(told) => note(state, &told),
             Err(_) if cx.view.read(|reader| Fence::of(reader, &state.from)).await??.is_some() => {}
-            Err(reason) => return Err(StepError::Retry { reason, unknown: false }),
+            Err(reason) => return Ok(anew(cx, &reason).await),
         }
-        Ok(())
+        Ok(Advance::nothing())
     }
 
     async fn start(&self, cx: &StepCx, moving: &Moving, state: &mut MoveState) -> Result<(), StepError> {
