@@ -12,6 +12,7 @@ mod control;
 mod layout;
 mod member;
 mod node;
+mod power;
 mod scratch;
 mod web;
 
@@ -41,6 +42,7 @@ pub use bootstrap::{FLAVOR, IMAGE, INSTANCES, LARGER, PROJECT, caller};
 pub(crate) use control::indexes;
 pub use control::{Control, SnapshotError, create_image, tenant};
 pub use layout::{Shape, Size, Who};
+pub(crate) use power::NoFencer;
 pub use scratch::Scratch;
 
 /// How long a client waits when nobody answers.

@@ -42,6 +42,11 @@ impl Homes {
         control
     }
 
+    /// The process of the agents.
+    pub fn agents_pid(&self) -> u32 {
+        self.agents.id()
+    }
+
     /// Starts the control process of the cell in `home`.
     ///
     /// # Panics

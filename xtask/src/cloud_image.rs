@@ -112,7 +112,7 @@ fn recipe(network: Network) -> String {
 
 fn install(root: &Path, network: Network) -> anyhow::Result<()> {
     let base = "systemd-sysv,dbus,udev,linux-image-cloud-amd64,initramfs-tools,zstd,cloud-init,cloud-guest-utils,gdisk";
-    let tools = "openssh-server,sudo,iproute2,iputils-ping,curl,ca-certificates";
+    let tools = "openssh-server,sudo,iproute2,iputils-ping,curl,ca-certificates,qemu-guest-agent";
     let loader = "grub-pc-bin,grub-efi-amd64-bin,grub2-common";
     let mut command = run::command("mmdebstrap");
     command.args(["--quiet", "--variant=minbase", "--dpkgopt=force-unsafe-io"]);

@@ -15,6 +15,7 @@ mod package;
 mod packages;
 mod proto;
 mod python;
+mod qemu;
 mod released;
 mod run;
 mod servers;

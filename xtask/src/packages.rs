@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 
 use crate::run;
-use crate::{cloud_image, host_image, on_debian};
+use crate::{cloud_image, host_image, on_debian, qemu};
 
 /// What a cell needs on a machine that runs guests, and what driving it to its first server needs.
 const CELL: &[&str] = &[
@@ -82,6 +82,11 @@ pub(crate) fn for_debian() -> anyhow::Result<()> {
 /// Installs what volumes in pools need, and a cluster that has some.
 pub(crate) fn for_pools() -> anyhow::Result<()> {
     install(CEPH.iter().copied().collect())
+}
+
+/// Installs what moving servers and fencing hosts needs.
+pub(crate) fn for_moves() -> anyhow::Result<()> {
+    install(qemu::PACKAGES.iter().copied().chain(["fence-agents"]).collect())
 }
 
 /// Installs what tests in a browser need.

@@ -36,16 +36,6 @@ pub trait Fencer: Send + Sync {
     async fn power_off(&self, node: &str) -> Result<(), String>;
 }
 
-/// Where nothing can.
-pub struct NoFencer;
-
-#[async_trait]
-impl Fencer for NoFencer {
-    async fn power_off(&self, node: &str) -> Result<(), String> {
-        Err(format!("{node} has no fence program"))
-    }
-}
-
 impl Record for Fence {
     const TABLE: &'static str = "srv/fence/";
     const ABOUT: About<Fence> = About::new("fence", WrittenBy::Both);

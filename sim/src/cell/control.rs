@@ -186,7 +186,7 @@ impl This {
                 scheduler: Target::any(Role::Scheduler),
                 picks: networks::Picks::default(),
                 vault: Vault::new(|| UnlockKey::read(&"5a".repeat(32)).map_err(|error| error.to_string())),
-                fencer: Arc::new(servers::fence::NoFencer),
+                fencer: Arc::new(super::NoFencer),
             };
             let own_name = name.clone();
             let options = Options { owner: name, concurrent: WORKS_MAX };

@@ -425,7 +425,7 @@ pub fn workflows() -> Vec<coordinator::Workflow> {
         scheduler,
         picks: networks::Picks::default(),
         vault: identity::Vault::new(|| Err("nothing is run here".to_owned())),
-        fencer: Arc::new(servers::fence::NoFencer),
+        fencer: Arc::new(crate::cell::NoFencer),
     })
 }
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cell_tests::{Cell, Homes, operator, program, until};
-use serde_json::Value;
+use cell_tests::{Cell, Homes, Signal, operator, program, signal, until};
+use serde_json::{Value, json};
 
 const ENOUGH: Duration = Duration::from_secs(60);
 
@@ -142,6 +142,46 @@ fn nodes_serve_a_restored_cell_and_refuse_the_old_one() {
     admin.reaches(&kept, "SHUTOFF");
     assert!(!homes.agents_have_ended());
     assert_eq!(cell.guests(), guests);
+}
+
+#[test]
+fn guest_that_moved_after_the_backup_is_kept_and_not_doubled() {
+    let mut cell = Cell::start(2);
+    cell.stop();
+    cell.agent_ends();
+    let mut homes = Homes::start(&cell, 2);
+    let (old, new, file) = (cell.home(), homes.beside("new"), homes.beside("backup"));
+    let admin = cell.admin();
+    let servers = ["during", "after"].map(|name| admin.create(name));
+    servers.iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
+    let live = json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } });
+    let rests = |home: &Path| {
+        until("no work is left", ENOUGH, || {
+            operator(home, &["work", "list"]).and_then(|all| (all == json!([])).then_some(()).ok_or(all.to_string()))
+        });
+    };
+    signal(homes.agents_pid(), Signal::STOP);
+    admin.act(&servers[0], &live);
+    succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
+    signal(homes.agents_pid(), Signal::CONT);
+    admin.act(&servers[1], &live);
+    rests(&old);
+    let (moved, _) = cell.books();
+    homes.kill();
+
+    let into = ["--home", text(&new), "--keys-from", text(&old), "--yes-new-generation"];
+    succeeds(&[&["restore", "--from", text(&file)], &into[..]].concat());
+    copy_images(&old, &new);
+    homes.run(&new);
+    rests(&new);
+    let admin = cell.admin();
+    for action in [live, json!({ "reboot": { "type": "HARD" } })] {
+        servers.iter().for_each(|id| drop(admin.act(id, &action)));
+        rests(&new);
+    }
+    assert_eq!(cell.books().0, moved, "each guest runs where it has moved to, and only there");
+    let findings = audited(&new)["findings"].to_string();
+    assert!(servers.iter().all(|id| findings.contains(id)), "{findings}");
 }
 
 #[test]

@@ -91,10 +91,16 @@ fn is_at_home(guests: &Guests, address: &str, name: &str) {
 #[test]
 fn debian_learns_of_itself_from_metadata_and_by_bios() {
     let mut guests = Guests::start(Cell::of_guests());
-    let image = upload(&guests, "debian.qcow2", &json!({}));
+    let image = upload(&guests, "debian.qcow2", &json!({ "hw_qemu_guest_agent": "yes", "os_admin_user": USER }));
     let (id, address) = create(&mut guests, "web-1", &image, &json!({}));
     is_at_home(&guests, &address, "web-1");
     assert!(says(&guests, &address, "cat /run/cloud-init/result.json").contains("OpenStack"));
+
+    guests.admin.act(&id, &json!({ "changePassword": { "adminPass": "pâté: it's new" } }));
+    until("the guest agent has set the password", DONE_WITHIN, || {
+        let check = r#"printf "pâté: it's new\0" | sudo /usr/sbin/unix_chkpwd debian nonull"#;
+        guests.login.run_as(USER, &address, check)
+    });
 
     // Logging in again after a reboot: cloud-init knows its instance, and changes nothing.
     let key = says(&guests, &address, "cat /etc/ssh/ssh_host_ed25519_key.pub");

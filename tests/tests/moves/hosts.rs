@@ -1,6 +1,5 @@
 //! An operator's day: a host is drained, rebooted and filled again; then it dies and is fenced.
 
-use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use cell_tests::rig::outside::{BRIDGE, Outside};
@@ -62,18 +61,19 @@ fn hosts_are_drained_and_fenced_under_their_servers() {
 
     let refused = rig.command(&control, &["node", "fence", &n1.name(), "--is-off"]).unwrap_err();
     assert!(refused.contains("its agent answers"), "{refused}");
-    let (program, heard) = (dir.path().join("fence_by_hand"), dir.path().join("heard"));
-    std::fs::write(&program, format!("#!/bin/sh\ncat > {}\n", heard.display())).unwrap();
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    // Debian's program for a power switch that is a file.
+    let switch = dir.path().join("switch");
+    std::fs::write(&switch, "on").unwrap();
     let programs = rig.home(&control).join("fence");
     std::fs::create_dir(&programs).unwrap();
-    std::fs::write(programs.join(n1.name()), format!("agent={}\nplug=1\n", program.display())).unwrap();
+    let described = format!("agent=/usr/sbin/fence_dummy\nstatus_file={}\n", switch.display());
+    std::fs::write(programs.join(n1.name()), described).unwrap();
     rig.command(&control, &["config", "set", "node.fence_seconds", "5"]).unwrap();
     rig.power_off(&n1);
     until("the marked server is elsewhere", SETTLED_WITHIN, || {
         if it.host() == n2.name() { Ok(()) } else { Err(it.host()) }
     });
-    assert_eq!(std::fs::read_to_string(heard).unwrap(), "plug=1\naction=off\n");
+    assert_eq!(std::fs::read_to_string(switch).unwrap(), "off");
     assert_eq!((it.rests().as_str(), &it.says()["from"]), ("ACTIVE", &json!(0)));
     #[expect(clippy::disallowed_methods, reason = "it is printed, and nothing depends on it")]
     let fenced = std::time::Instant::now();

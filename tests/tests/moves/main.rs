@@ -7,5 +7,6 @@ mod tenant;
 
 mod changes;
 mod hosts;
+mod steering;
 mod storm;
 mod witness;

@@ -125,8 +125,28 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
         tenant.tells(server, "disk: first a");
         storage.detach(server, &letters);
     }
-    storage.delete("volume", &letters);
-    println!("an encrypted one was read on both hosts");
+    let plain = json!({ "volume_type": { "name": "hidden", "extra_specs": { "volume_backend_name": "local" } } });
+    tenant.admin.post("/volume/v3/types", &plain).is(200);
+    tenant.admin.post("/volume/v3/types/hidden/encryption", &json!({ "encryption": { "provider": "luks" } })).is(200);
+    let notes = storage.create(&json!({ "size": 1, "volume_type": "hidden" }));
+    for carried in [&letters, &notes] {
+        storage.attach(&a, carried);
+        tenant.tells(&a, "last: a ");
+        for host in [&n2, &n1] {
+            let live = json!({ "host": host.name(), "block_migration": true, "disk_over_commit": false });
+            tenant.admin.act(&a, &json!({ "os-migrateLive": live }));
+            tenant.admin.reaches(&a, "ACTIVE");
+            assert_eq!(tenant.admin.show(&a).text("/server/OS-EXT-SRV-ATTR:host"), host.name());
+            let before = tenant.tells(&a, "disk: first a");
+            until("it counts on", FREE_WITHIN, || if tenant.told(&a) == before { Err(before.clone()) } else { Ok(()) });
+        }
+        storage.detach(&a, carried);
+        storage.attach(&b, carried);
+        tenant.tells(&b, "disk: first a");
+        storage.detach(&b, carried);
+        storage.delete("volume", carried);
+    }
+    println!("encrypted ones were read on both hosts, and went with a server that moved live");
 
     storage.attach(&a, &volume);
     tenant.tells(&a, "last: a ");

@@ -11,7 +11,7 @@ use steps::Stages;
 
 use super::passed::Passed;
 use super::{built, client, count, doctests};
-use crate::{cloud_image, go, host_image, house, on_debian, package, packages, run, servers, sim};
+use crate::{cloud_image, go, host_image, house, on_debian, package, packages, qemu, run, servers, sim};
 
 /// Their test targets: those with `test = false` in a `Cargo.toml`.
 pub(super) const TARGETS: &[&str] = &[
@@ -55,7 +55,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("storms", "real processes killed, held and starved under load", || tests(&["chaos"])),
     ("hosts", "a cell of many hosts that loses each part", || tests(&["rig"])),
     ("networks", "servers on three hosts, reached from outside, on bad days", || tests(&["networks"])),
-    ("moves", "servers that change and move, on hosts that are drained and fenced", || tests(&["moves"])),
+    ("moves", "servers that change and move, on hosts that are drained and fenced", moves),
     ("lent", "volumes on the disk of one host for servers on another, while hosts come and go", || tests(&["lent"])),
     ("pools", "volumes in a pool of Ceph, on hosts that are cut off and come back", pools),
     ("buckets", "images and backups in a bucket of S3", buckets),
@@ -154,6 +154,14 @@ fn buckets() -> anyhow::Result<()> {
 fn first_in_path(dir: PathBuf) -> anyhow::Result<OsString> {
     let own = std::env::var_os("PATH").unwrap_or_default();
     Ok(std::env::join_paths(std::iter::once(dir).chain(std::env::split_paths(&own)))?)
+}
+
+/// With this machine's QEMU, and with one that sends memory while the guest runs.
+fn moves() -> anyhow::Result<()> {
+    packages::for_moves()?;
+    tests(&["moves"])?;
+    let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
+    count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "moves"])).map(drop)
 }
 
 fn pools() -> anyhow::Result<()> {

@@ -19,6 +19,7 @@ use telemetry::{Cx, Ring};
 use tokio::io::AsyncWriteExt;
 use world::{Wall, World};
 
+/// Between two looks while a node is away.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 const PROGRAM_WAIT_MAX: Duration = Duration::from_secs(120);
 /// How many servers of a node that was fenced unasked start at a time.
@@ -52,6 +53,10 @@ impl FencePrograms {
         let (ring, directory, settings) = (Arc::clone(ring), Arc::clone(directory), Arc::clone(settings));
         self.world.clone().spawn("fences", async move {
             loop {
+                let seen = directory.changes();
+                if !directory.of(Role::Agent).iter().any(|it| matches!(it.status, Status::Unreachable { .. })) {
+                    directory.changed(seen).await;
+                }
                 self.world.sleep(LOOK_PAUSE).await;
                 let agents = directory.of(Role::Agent);
                 let agents: Vec<_> = agents.iter().map(|it| (it.who.name.as_str(), &it.status)).collect();

@@ -3,12 +3,16 @@
 //! `PowerOff` (call) and `Note` (store), of a fence: the node is off, and that is on record. `Empty` (store): begins the next move
 //! whenever there is room for one, and ends when no server is left that can move. Given up, nothing is undone: moves come to their ends.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use coordinator::record::{Work, busy_key};
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
 use placement::Node;
 use prost::Message;
+use proto::agent::v1::ListGuestsRequest;
+use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::compute::state::v1::{NodeWork, NodeWorkState};
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
@@ -21,6 +25,9 @@ use crate::emptying::{Fate, Reason, plan};
 use crate::fence::Fence;
 use crate::fields::{bytes, uuid};
 use crate::operation::{NODE_DRAIN, NODE_FENCE, VERSION};
+
+/// How long the agent of a node that is said to be off has to show that it is not.
+const ANSWER_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn workflows(context: &Context) -> [Workflow; 2] {
     let drain: Vec<Box<dyn Step<NodeWorkState>>> = vec![Box::new(Empty { is_fenced: false })];
@@ -41,6 +48,16 @@ fn unchanged(reader: &Reader<'_>, asked: &NodeWork) -> Result<(Node, store::Revi
 
 struct PowerOff(Context);
 
+impl PowerOff {
+    /// A person's word may have been on its way for so long that the host is back.
+    async fn answers(&self, cx: &StepCx, node: &str) -> bool {
+        let Some(target) = self.0.attendance.target(node) else { return false };
+        let call = cx.cx.anew(ANSWER_WAIT);
+        let mut client = AgentServiceClient::new(cx.peers.channel(&target, &call));
+        client.list_guests(ListGuestsRequest::default()).await.is_ok()
+    }
+}
+
 #[async_trait]
 impl Step<NodeWorkState> for PowerOff {
     fn name(&self) -> &'static str {
@@ -55,6 +72,9 @@ impl Step<NodeWorkState> for PowerOff {
         let asked = asked(cx)?;
         cx.view.read(|reader| unchanged(reader, &asked)).await??;
         let is_fenced = cx.view.read(|reader| Fence::of(reader, &asked.node)).await??.is_some();
+        if !asked.by.is_empty() && self.answers(cx, &asked.node).await {
+            return Err(StepError::refused(format!("{} is not off: its agent answers", asked.node)));
+        }
         if asked.by.is_empty() && !is_fenced {
             let off = self.0.fencer.power_off(&asked.node).await;
             off.map_err(|reason| StepError::Retry { reason, unknown: false })?;
