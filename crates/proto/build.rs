@@ -2,6 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+/// Packages whose messages the console passes on as JSON.
+const AS_JSON: [&str; 3] = [".mainstay.operator.v1", ".mainstay.scheduler.v1", ".mainstay.telemetry.v1"];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
     println!("cargo::rerun-if-changed={}", root.display());
@@ -10,7 +13,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     files.sort();
     let descriptors = protox::compile(&files, [&root])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    tonic_prost_build::configure()
+    let as_json = |builder: tonic_prost_build::Builder, package| {
+        builder.message_attribute(package, "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]")
+    };
+    AS_JSON
+        .into_iter()
+        .fold(tonic_prost_build::configure(), as_json)
         .btree_map(".")
         .bytes(".")
         .build_transport(false)

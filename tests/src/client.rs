@@ -28,6 +28,8 @@ pub struct Answer {
     pub replayed: bool,
     /// When to try again, in seconds, if it says so.
     pub retry_after: Option<u64>,
+    /// All headers, by their names in lower case.
+    pub headers: std::collections::BTreeMap<String, String>,
     /// The body: JSON, or else its text.
     pub body: Value,
 }
@@ -147,9 +149,18 @@ impl Client {
         let (request_id, subject_token) = (header("x-openstack-request-id"), header("x-subject-token"));
         let replayed = !header("idempotency-replayed").is_empty();
         let retry_after = header("retry-after").parse().ok();
+        let headers = response.headers().keys().map(|name| (name.to_string(), header(name.as_str()))).collect();
         let text = response.body_mut().read_to_string().map_err(|error| format!("{path}: {error}"))?;
         let body = serde_json::from_str(&text).unwrap_or(Value::String(text));
-        Ok(Answer { status: response.status().as_u16(), request_id, subject_token, replayed, retry_after, body })
+        Ok(Answer {
+            status: response.status().as_u16(),
+            request_id,
+            subject_token,
+            replayed,
+            retry_after,
+            headers,
+            body,
+        })
     }
 
     /// `GET`, which must be answered.

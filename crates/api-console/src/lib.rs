@@ -1,118 +1,86 @@
-//! Consoles in a browser: a page and a connection behind one address, which carries a ticket that is good once.
+//! The console in a browser: pages for tenants and operators, and the screens and serial ports of their servers.
 //!
-//! `GET /console?token=…` is a page with the guest's screen (noVNC) or a terminal on its serial port (xterm.js). The same address as a
-//! WebSocket leads to the guest: by way of a coordinator, since processes of the API may not call nodes. The ticket is used up by that.
-//! Other programs, such as dashboards, use the WebSocket alone.
+//! The pages are a client like any other. They call the OpenStack APIs through the `gate`, which adds the token that a cookie holds
+//! (`session`, `visitor`). What only the cell knows they ask of a coordinator, as the operator's commands do (`cell`). One stream (`live`)
+//! says what has changed (`news`), and a page then asks for that again. `guest` and `relay` lead to servers.
 //!
 //! What browsers load is in `assets`, which `npm run build` in `web` makes. Nothing comes from elsewhere.
 //!
-//! Deliberately absent: who may have a console. The compute API says that when it gives a ticket.
+//! Deliberately absent: who may see or do what with a resource, which its API says; any state that another process would miss.
 
+mod assets;
+mod cell;
+mod gate;
+mod guest;
+mod live;
+mod news;
+mod refusal;
 mod relay;
+mod session;
+mod visitor;
 
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::ws::WebSocketUpgrade;
-use axum::extract::{FromRequestParts, Path, Query, Request, State};
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use http::{HeaderName, StatusCode, header};
+use axum::extract::DefaultBodyLimit;
+use axum::routing::{any, get};
+use identity::Identity;
+use names::Directory;
 use rpc::{Peers, Target};
-use serde::Deserialize;
-use servers::{Seat, Servers};
+use servers::Servers;
 use telemetry::Ring;
+use tokio::sync::watch;
 use world::World;
 
-/// The only one of the protocols that dashboards ask for.
-const PROTOCOL: &str = "binary";
+/// The most bytes of a body that is read here, and not by an API.
+const BODY_BYTES_MAX: usize = 16 << 10;
 
-/// What the pages load, by its name: type and content.
-const ASSETS: [(&str, &str, &str); 4] = [
-    ("screen.js", "text/javascript", include_str!("../assets/screen.js")),
-    ("serial.js", "text/javascript", include_str!("../assets/serial.js")),
-    ("serial.css", "text/css", include_str!("../assets/serial.css")),
-    ("page.css", "text/css", include_str!("../web/page.css")),
-];
-const PAGE: &str = include_str!("../web/page.html");
-
-/// What a page may do: load what is here, and connect to here. Dashboards show it within their own.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; connect-src 'self'; \
-                      img-src data: blob:; base-uri 'none'; form-action 'none'";
-
-/// What consoles need.
-#[derive(Clone)]
-pub struct Consoles {
-    /// Knows tickets.
+/// What the console needs.
+pub struct Console {
+    /// The OpenStack APIs. They also answer whatever is not for the console.
+    pub site: Router,
+    /// The cell's name.
+    pub cell: String,
+    /// Where clients reach the APIs.
+    pub public_url: String,
+    /// The certificate of the cell's authority, for clients' configurations.
+    pub authority: String,
+    /// Knows tokens, and who is an operator.
+    pub identity: Arc<Identity>,
+    /// Knows tickets for servers.
     pub servers: Servers,
     /// How coordinators are reached.
     pub peers: Arc<dyn Peers>,
     /// Those that are there.
     pub coordinator: Target,
+    /// Who is alive.
+    pub directory: Arc<Directory>,
+    /// Changes when this process stops: streams end then, and go on at another one.
+    pub stopping: watch::Receiver<()>,
     /// Where spans go.
     pub ring: Arc<Ring>,
     /// Its time.
     pub world: World,
 }
 
-/// The routes, below `/console`.
-pub fn router(consoles: Consoles) -> Router {
-    Router::new().route("/console", get(open)).route("/console/{asset}", get(asset)).with_state(Arc::new(consoles))
+/// The console in front of its site.
+pub fn router(console: Console) -> Router {
+    let (site, console) = (console.site.clone(), Arc::new(console));
+    let pages = assets::PAGES.iter().fold(Router::new(), |pages, path| pages.route(path, any(assets::page)));
+    pages
+        .route("/console", get(guest::open))
+        .route("/console/{asset}", get(assets::asset))
+        .route("/console/authority.crt", get(assets::authority))
+        .route("/console/session", get(session::show).post(session::begin).delete(session::end))
+        .route("/console/api/{*path}", any(gate::pass))
+        .nest("/console/cell", cell::routes())
+        .merge(live::routes(&console))
+        .route_layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+        .with_state(console)
+        .fallback_service(site)
 }
 
-#[derive(Deserialize)]
-struct Asked {
-    #[serde(default)]
-    token: String,
-}
-
-/// `GET /console`
-async fn open(State(consoles): State<Arc<Consoles>>, Query(asked): Query<Asked>, request: Request) -> Response {
-    let (mut parts, _) = request.into_parts();
-    let Ok(socket) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
-        return match consoles.servers.console_seat(&asked.token, consoles.world.wall()).await {
-            Ok(Some(Seat::Screen)) => page("screen"),
-            Ok(Some(Seat::Serial)) => page("serial"),
-            Ok(None) => used_up(),
-            Err(error) => unavailable(&error),
-        };
-    };
-    match consoles.servers.use_console_ticket(&asked.token, consoles.world.wall()).await {
-        Ok(Some(ticket)) => {
-            let socket = socket.protocols([PROTOCOL]);
-            socket.on_upgrade(move |socket| async move { relay::relay(&consoles, ticket, socket).await })
-        }
-        Ok(None) => used_up(),
-        Err(error) => unavailable(&error),
-    }
-}
-
-fn used_up() -> Response {
-    let text = "This address was used already, or is too old. Ask for a new one: openstack console url show SERVER\n";
-    (StatusCode::FORBIDDEN, text).into_response()
-}
-
-fn unavailable(error: &servers::AcceptError) -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response()
-}
-
-fn page(seat: &str) -> Response {
-    let headers: [(HeaderName, &str); 4] = [
-        (header::CONTENT_TYPE, "text/html; charset=utf-8"),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
-        (header::CACHE_CONTROL, "no-store"),
-        (header::REFERRER_POLICY, "no-referrer"),
-    ];
-    (headers, PAGE.replace("SEAT", seat)).into_response()
-}
-
-/// `GET /console/{asset}`
-async fn asset(Path(name): Path<String>) -> Response {
-    match ASSETS.iter().find(|(known, ..)| *known == name) {
-        Some((_, kind, content)) => {
-            let headers = [(header::CONTENT_TYPE, *kind), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
-            (headers, *content).into_response()
-        }
-        None => StatusCode::NOT_FOUND.into_response(),
-    }
+/// The address at which an operator logs in with `ticket`. Browsers send nobody what stands behind `#`.
+pub fn login_address(public_url: &str, ticket: &str) -> String {
+    format!("{public_url}/#ticket={ticket}")
 }

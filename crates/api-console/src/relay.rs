@@ -1,9 +1,11 @@
 //! Between a browser's WebSocket and a guest.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::extract::ws::{CloseFrame, Message, WebSocket, close_code};
 use bytes::Bytes;
+use futures_util::future::{pending, select};
 use futures_util::stream::{SplitSink, SplitStream, unfold};
 use futures_util::{SinkExt, StreamExt};
 use proto::coordinator::v1::ConverseRequest;
@@ -12,7 +14,8 @@ use servers::ConsoleTicket;
 use telemetry::Cx;
 use tokio::sync::mpsc;
 
-use crate::Consoles;
+use crate::Console;
+use crate::visitor::Visitor;
 
 /// How long a guest may take to be reached.
 const REACH: Duration = Duration::from_secs(20);
@@ -21,10 +24,10 @@ const PING: Duration = Duration::from_secs(30);
 /// Pieces of what was typed that wait for the guest.
 const TYPED_MAX: usize = 64;
 
-/// Carries bytes both ways until either side ends.
-pub(crate) async fn relay(consoles: &Consoles, ticket: ConsoleTicket, socket: WebSocket) {
+/// Carries bytes both ways until either side ends, or the login of the `visitor`.
+pub(crate) async fn relay(console: &Console, ticket: ConsoleTicket, visitor: Option<Visitor>, socket: WebSocket) {
     let (mut shown, typed) = socket.split();
-    let cx = Cx::root(&consoles.ring, None, consoles.world.now() + REACH).about(&ticket.server);
+    let cx = Cx::root(&console.ring, None, console.world.now() + REACH).about(&ticket.server);
     let (say, said) = mpsc::channel(TYPED_MAX);
     let first = ConverseRequest {
         server: Bytes::copy_from_slice(ticket.server.as_uuid().as_bytes()),
@@ -32,7 +35,7 @@ pub(crate) async fn relay(consoles: &Consoles, ticket: ConsoleTicket, socket: We
         data: Bytes::new(),
     };
     let requests = futures_util::stream::iter([first]).chain(unfold(said, next_said));
-    let mut client = ServersServiceClient::new(consoles.peers.channel(&consoles.coordinator, &cx));
+    let mut client = ServersServiceClient::new(console.peers.channel(&console.coordinator, &cx));
     let mut heard = match client.converse(requests).await {
         Ok(answer) => answer.into_inner(),
         Err(status) => {
@@ -43,7 +46,7 @@ pub(crate) async fn relay(consoles: &Consoles, ticket: ConsoleTicket, socket: We
     let typing = listen(typed, say);
     let showing = async {
         loop {
-            match consoles.world.timeout(PING, heard.message()).await {
+            match console.world.timeout(PING, heard.message()).await {
                 Ok(Ok(Some(piece))) => {
                     if shown.send(Message::Binary(piece.data)).await.is_err() {
                         return;
@@ -58,8 +61,14 @@ pub(crate) async fn relay(consoles: &Consoles, ticket: ConsoleTicket, socket: We
             }
         }
     };
-    let (typing, showing) = (std::pin::pin!(typing), std::pin::pin!(showing));
-    let _either_ends_both = futures_util::future::select(typing, showing).await;
+    let leaving = async {
+        match &visitor {
+            Some(visitor) => visitor.leaves(console).await,
+            None => pending().await,
+        }
+    };
+    let (typing, showing, leaving) = (pin!(typing), pin!(showing), pin!(leaving));
+    let _each_ends_all = select(leaving, select(typing, showing)).await;
 }
 
 async fn next_said(mut said: mpsc::Receiver<Bytes>) -> Option<(ConverseRequest, mpsc::Receiver<Bytes>)> {

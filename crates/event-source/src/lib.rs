@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 
 use bus::{Bus, Draft};
 use store::ride::Witness;
-use store::{Key, Op, Precondition, Reader, Revision, Txn, View};
+use store::{Batch, Key, Op, Precondition, Reader, Revision, Txn, View};
 use world::{Wall, World};
 
 pub use types::{EventType, types};
@@ -42,6 +42,20 @@ pub fn of(reader: &Reader<'_>, txn: &Txn, now: Wall) -> Vec<Draft> {
         let data = data.into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
         drafts.push(Draft { kind: format!("{kind}.{word}"), subject: last_of(op.key()), at: now, data });
     }
+    drafts
+}
+
+/// The events of what any process has committed, for those who follow the store. `reader` has `batch` already, so of what was removed only
+/// servers are told: their last state is kept.
+pub fn of_batch(reader: &Reader<'_>, batch: &Batch, now: Wall) -> Vec<Draft> {
+    let mut txn = Txn::new();
+    for (key, entry) in batch.events.iter().filter_map(|event| Some((&event.key, event.entry.as_ref()?))) {
+        let Some(value) = entry.record() else { continue };
+        txn.ops.push(Op::Put(key.clone(), value.clone()));
+        txn.preconditions.extend((entry.created == batch.revision).then(|| Precondition::Absent(key.clone())));
+    }
+    let mut drafts = of(reader, &txn, now);
+    drafts.extend(txn.ops.iter().filter_map(|op| servers::deleted(op, now)));
     drafts
 }
 

@@ -4,7 +4,7 @@
 use bus::Draft;
 use serde_json::{Map, Value, json};
 use servers::action::Action;
-use servers::{Server, ServerId};
+use servers::{DeletedServer, Server, ServerId};
 use store::{Op, Reader, Record, Txn};
 use world::Wall;
 
@@ -135,6 +135,15 @@ fn one(reader: &Reader<'_>, txn: &Txn, op: &Op, now: Wall) -> Option<Draft> {
         }
         Op::Put(..) | Op::Delete(_) | Op::Add { .. } => None,
     }
+}
+
+/// The end of a deletion, read off what is remembered of the server.
+pub(crate) fn deleted(op: &Op, now: Wall) -> Option<Draft> {
+    let Op::Put(key, value) = op else { return None };
+    let DeletedServer(server) =
+        key.as_bytes().starts_with(DeletedServer::TABLE.as_bytes()).then(|| DeletedServer::decode(value))?.ok()?;
+    let kind = format!("{PREFIX}.{}.end", verb(DELETE));
+    Some(Draft { kind, subject: server.id.to_string(), at: now, data: described(&server) })
 }
 
 /// The server as it is after `txn`.

@@ -64,7 +64,7 @@ pub use verify::Verified;
 store::tables! {
     /// All tables of this crate.
     pub TABLES:
-        record::NameClaim, record::Epoch, record::Region,
+        record::NameClaim, record::Epoch, record::Region, record::OperatorPass,
         record::RegisteredLimit, record::Limit, record::DomainConfig, record::Consumer,
         record::Service, record::Endpoint, record::EndpointGroup, record::ProjectEndpoint,
         record::Role, record::Implication,

@@ -7,6 +7,7 @@
 mod find;
 mod issue;
 pub(crate) mod lockout;
+mod operator;
 mod proofs;
 mod rules;
 mod signed;
@@ -24,6 +25,7 @@ use crate::service::{Decided, Identity};
 use crate::token::{Method, Place};
 use crate::verify::Verified;
 
+pub use operator::TICKET_SPAN;
 pub use rules::Receipt;
 pub use signed::Signed;
 

@@ -8,6 +8,7 @@ mod ask;
 mod backup;
 mod client;
 mod colours;
+mod console;
 mod dev;
 mod down;
 mod events;
@@ -51,6 +52,7 @@ pub fn run() -> anyhow::Result<bool> {
         Command::Agent(agent) => agent::run(&agent),
         Command::Down(down) => down::run(&down),
         Command::Status(asked) => ask::run(&asked, Question::Status),
+        Command::Console(asked) => console::run(&asked),
         Command::Work(work) => ask::run(&work.ask, work.question.into()),
         Command::Node(node) => match node.command {
             args::NodesCommand::Question(question) => ask::run(&node.ask, question.into()),

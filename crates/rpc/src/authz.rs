@@ -31,6 +31,9 @@ const fn for_strangers(method: &'static str) -> Rule {
 const EVERYBODY: &[Role] =
     &[Role::Store, Role::Api, Role::Coordinator, Role::Scheduler, Role::Liveness, Role::Names, Role::Agent];
 
+/// Operators ask it themselves, or in the console, which API processes serve.
+const SHOWN: &[Role] = &[Role::Operator, Role::Api];
+
 /// The table. In the order of services; a test compares it with the descriptors of all services.
 pub const TABLE: &[Rule] = &[
     rule("/mainstay.agent.v1.AgentService/Perform", &[Role::Coordinator]),
@@ -97,14 +100,15 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.join.v1.MembersService/RemoveMember", &[Role::Operator]),
     rule("/mainstay.health.v1.HealthService/Check", &[Role::Operator, Role::Coordinator]),
     rule("/mainstay.telemetry.v1.TelemetryService/FindSpans", &[Role::Operator, Role::Coordinator]),
-    rule("/mainstay.operator.v1.OperatorService/GetStatus", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/ListWork", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/ShowWork", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/RetryWork", &[Role::Operator]),
+    rule("/mainstay.operator.v1.ConsoleService/CreateLogin", &[Role::Operator]),
+    rule("/mainstay.operator.v1.OperatorService/GetStatus", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/ListWork", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/ShowWork", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/RetryWork", SHOWN),
     rule("/mainstay.operator.v1.OperatorService/RotateTokenKeys", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/ListNodes", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/GetTrace", &[Role::Operator]),
-    rule("/mainstay.operator.v1.OperatorService/Audit", &[Role::Operator]),
+    rule("/mainstay.operator.v1.OperatorService/ListNodes", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/GetTrace", SHOWN),
+    rule("/mainstay.operator.v1.OperatorService/Audit", SHOWN),
     rule("/mainstay.operator.v1.OperatorService/GetConfig", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/SetConfig", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/UnsetConfig", &[Role::Operator]),
@@ -113,13 +117,13 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.operator.v1.OperatorService/ExplainConfig", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/WatchEvents", &[Role::Operator]),
     rule("/mainstay.operator.v1.OperatorService/Backup", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/ExplainPlacement", &[Role::Operator]),
+    rule("/mainstay.operator.v1.PlacementsService/ExplainPlacement", SHOWN),
     rule("/mainstay.operator.v1.PlacementsService/ExplainVolume", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/JudgePlacement", &[Role::Operator]),
-    rule("/mainstay.operator.v1.PlacementsService/SimulatePlacement", &[Role::Operator]),
+    rule("/mainstay.operator.v1.PlacementsService/JudgePlacement", SHOWN),
+    rule("/mainstay.operator.v1.PlacementsService/SimulatePlacement", SHOWN),
     rule("/mainstay.operator.v1.PlacementsService/ListPolicies", &[Role::Operator]),
     endless("/mainstay.operator.v1.PlacementsService/WatchPlacements", &[Role::Operator]),
-    rule("/mainstay.operator.v1.ReachService/ExplainReach", &[Role::Operator]),
+    rule("/mainstay.operator.v1.ReachService/ExplainReach", SHOWN),
 ];
 
 /// Whether `role` may call `method`.

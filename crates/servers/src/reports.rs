@@ -202,7 +202,7 @@ fn changed(server: &Server, report: &GuestReport, now: Wall) -> Option<Server> {
         VmState::Error if server.node.is_none() => return None,
         VmState::Shelved => return None,
         // Its memory is on the disk, unless it has gone on from there.
-        VmState::Suspended if state == VmState::Stopped => return None,
+        VmState::Suspended if state == VmState::Stopped && report.run == server.run => return None,
         VmState::Resized | VmState::Rescued => (changed.run, changed.is_off) = (report.run, state == VmState::Stopped),
         VmState::Active | VmState::Stopped | VmState::Paused | VmState::Error | VmState::Suspended => {
             (changed.run, changed.state) = (report.run, state);

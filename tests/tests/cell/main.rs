@@ -16,6 +16,7 @@ mod malformed;
 mod moves;
 mod no_capacity;
 mod operators;
+mod pages;
 mod placements;
 mod quota;
 mod released;

@@ -36,7 +36,8 @@ pub(super) fn all() -> anyhow::Result<String> {
         let names = names.into_iter().collect::<Vec<_>>().join(", ");
         text += &format!("\n{}\n{names}:\n\n{said}\n", "-".repeat(72));
     }
-    Ok(text)
+    let scripts = fs::read_to_string(house::root().join("crates/api-console/assets/licences.txt"))?;
+    Ok(format!("{text}\n{}\nThe console's pages contain these packages:\n\n{scripts}", "-".repeat(72)))
 }
 
 /// Name with version, licence and directory of every crate of others that the program is built of.

@@ -18,6 +18,7 @@ pub(super) mod horizon;
 mod network;
 mod openstack;
 mod original;
+pub(super) mod pages;
 mod placement;
 pub(super) mod prometheus;
 mod said;

@@ -48,6 +48,7 @@ const SUITES: &[(&str, &str, Run)] = &[
         client::horizon::suite,
     ),
     ("consoles", "a browser that types into a server", client::consoles::suite),
+    ("pages", "the console in a browser: daily jobs, three sizes of screens, many servers", client::pages::suite),
     ("patience", "whole cells and the product's own timeouts, in real time", || tests(&["patience"])),
     ("guests", "real guests on bad days", || tests(&["machines", "real_guest"])),
     ("distributions", "Debian cloud images as users have them, from their first boot to a login", distributions),

@@ -61,6 +61,8 @@ pub enum Command {
     Down(Down),
     /// Show processes, their health, and what to do about troubles.
     Status(Ask),
+    /// Log in to the console in a browser, as an operator.
+    Console(Console),
     /// Show operations that are running or stuck, and retry them.
     #[command(visible_alias = "operation")]
     Work(Work),
@@ -292,6 +294,20 @@ pub struct Ask {
     /// The output format.
     #[arg(long, value_enum, default_value = "table", global = true)]
     pub output: Output,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Console {
+    #[command(flatten)]
+    pub ask: Ask,
+    #[command(subcommand)]
+    pub command: ConsoleCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ConsoleCommand {
+    /// Print an address that logs one browser in. It is good once, for a minute.
+    Login,
 }
 
 #[derive(Debug, clap::Args)]

@@ -30,14 +30,24 @@ pub fn call_error(target: &Target, status: tonic::Status) -> anyhow::Error {
 
 /// A coordinator of this machine, or else any that takes calls.
 pub async fn coordinator(world: &World, home: &Home) -> anyhow::Result<Target> {
+    process(world, home, Role::Coordinator).await
+}
+
+/// The same of any role.
+pub async fn process(world: &World, home: &Home, role: Role) -> anyhow::Result<Target> {
     let here = home.processes().unwrap_or_default();
-    if let Some(found) = here.into_iter().find(|process| matches!(process.role, Role::Control | Role::Coordinator)) {
+    if let Some(found) = here.into_iter().find(|process| [Role::Control, role].contains(&process.role)) {
         return Ok(found);
     }
     let dir = home.path("");
     let dir = dir.display();
-    let elsewhere = names::resolve(world, home, Role::Coordinator).await.with_context(|| {
-        format!("no coordinator of the cell in {dir} runs on this machine (mainstay serve or dev --home {dir}), nor elsewhere")
+    let elsewhere = names::resolve(world, home, role).await.with_context(|| {
+        format!(
+            "no {role} of the cell in {dir} runs on this machine (mainstay serve or dev --home {dir}), nor elsewhere"
+        )
     })?;
-    elsewhere.iter().find_map(::names::Listing::target).context("no coordinator accepts calls now; try again soon")
+    elsewhere
+        .iter()
+        .find_map(::names::Listing::target)
+        .with_context(|| format!("no {role} accepts calls now; try again soon"))
 }

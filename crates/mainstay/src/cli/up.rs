@@ -108,6 +108,8 @@ fn print_what_next(cell: &CellDir, login: &Login<'_>, is_floating: bool) -> anyh
     println!("The cell, for the `openstack` client:");
     println!("    export OS_CLIENT_CONFIG_FILE={} OS_CLOUD=mainstay", cell.clouds_yaml().display());
     println!("    {sudo}openstack server list");
+    println!("The cell in a browser:");
+    println!("    {sudo}{own} console login --home {home}");
     println!("The status of the cell:");
     println!("    {sudo}{own} status --home {home}");
     println!("To stop it (--purge also deletes its data):");

@@ -241,6 +241,7 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
     if let Some(public) = &public {
         routes = routes.add_service(servers::blobs::service(&public.images, view));
         routes = routes.add_service(images::exchange::service(&public.images));
+        routes = routes.add_service(operator::console::service(&public.identity, &public.url));
     }
     let reception = Reception::new(world, &plan.home, view, &membership.directory, &process.base.target);
     routes = routes.add_service(reception.service());

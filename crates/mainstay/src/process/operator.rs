@@ -3,6 +3,7 @@
 mod audit;
 mod backup;
 mod config;
+pub mod console;
 mod events;
 mod lookup;
 pub mod maintenance;
@@ -48,6 +49,7 @@ struct Inner {
     settings: Arc<Settings>,
     coordinator: OnceLock<Arc<Coordinator>>,
     etcd: OnceLock<EtcdStore>,
+    last_audit: parking_lot::Mutex<Option<wire::LastAudit>>,
     health: Health,
     cell: String,
     own: Identity,
@@ -74,6 +76,7 @@ impl Operator {
             settings: Arc::clone(settings),
             coordinator: OnceLock::new(),
             etcd: OnceLock::new(),
+            last_audit: parking_lot::Mutex::default(),
             health: health.clone(),
             cell: cell.to_owned(),
             own: membership.own.clone(),

@@ -100,7 +100,7 @@ impl Cell {
 }
 
 /// What the stage before has built. `MAINSTAY_BIN` names another one.
-fn binary() -> PathBuf {
+pub(super) fn binary() -> PathBuf {
     std::env::var_os("MAINSTAY_BIN").map_or_else(|| house::target().join("debug/mainstay"), PathBuf::from)
 }
 

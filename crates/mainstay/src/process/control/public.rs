@@ -33,7 +33,8 @@ pub(super) struct Public {
     pub(super) images: Arc<Images>,
     /// Completes when it has ended.
     pub(super) ended: tokio::sync::oneshot::Receiver<()>,
-    identity: Arc<Identity>,
+    /// Who may do what.
+    pub(super) identity: Arc<Identity>,
 }
 
 impl Public {
@@ -114,19 +115,30 @@ async fn serve(process: &Process, images: Arc<Images>, stop: Arc<tokio::sync::No
         .nest("/placement", api_placement::routes(), placement::Placement::new(view, &[servers::Server::TABLE]))
         .build();
     plan.home.note_routes(&table)?;
-    let consoles = api_console::Consoles {
+    let (stopped, stopping) = tokio::sync::watch::channel(());
+    let router = api_console::router(api_console::Console {
+        site: router,
+        cell: plan.home.cell.name.clone(),
+        public_url: public_url.clone(),
+        authority: std::fs::read_to_string(plan.home.path("pki/authority.crt")).context("cannot read the authority")?,
+        identity: Arc::clone(&identity),
         servers: process.servers(),
         peers: Arc::clone(&membership.peers),
         coordinator: Target::any(Role::Coordinator),
+        directory: Arc::clone(&membership.directory),
+        stopping,
         ring: Arc::clone(ring),
         world: world.clone(),
-    };
-    let router = api_console::router(consoles).fallback_service(router);
+    });
     let tls = public_tls(process, hosts([listens, address], &public_url))?;
     let (ended, api_ended) = tokio::sync::oneshot::channel();
     let (serving, limits) = (world.clone(), limits(world, settings));
     world.spawn("public api", async move {
-        api::serve(listener, tls, router, serving, limits, async move { stop.notified().await }).await;
+        let stop = async move {
+            stop.notified().await;
+            drop(stopped);
+        };
+        api::serve(listener, tls, router, serving, limits, stop).await;
         let _nobody_waits = ended.send(());
     });
     Ok(Public { url: public_url, images, ended: api_ended, identity })

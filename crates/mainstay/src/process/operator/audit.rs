@@ -20,6 +20,9 @@ use super::{Inner, unavailable};
 /// The largest report of a node.
 const STOCK_BYTES_MAX: usize = 64 << 20;
 
+/// How many findings of the last audit the status has.
+const REMEMBERED_MAX: usize = 10;
+
 /// What one look at everything comes to.
 struct Look {
     revision: u64,
@@ -31,6 +34,18 @@ struct Look {
 }
 
 pub(super) async fn hold(inner: &Inner) -> Result<wire::AuditResponse, Status> {
+    let held = confirmed(inner).await?;
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    *inner.last_audit.lock() = Some(wire::LastAudit {
+        at_us: inner.ring.world().wall().as_micros(),
+        found: count(held.findings.len()),
+        findings: held.findings.iter().take(REMEMBERED_MAX).cloned().collect(),
+        silent: count(held.silent.len()),
+    });
+    Ok(held)
+}
+
+async fn confirmed(inner: &Inner) -> Result<wire::AuditResponse, Status> {
     let first = look(inner).await?;
     if first.nodes.values().all(|node| node.findings.is_empty()) {
         return Ok(told(first));

@@ -58,6 +58,7 @@ pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
         as_of_us: as_of_us(stale.as_ref()),
         troubles,
         images_lacking: images_lacking(inner),
+        last_audit: inner.last_audit.lock().clone(),
     }
 }
 

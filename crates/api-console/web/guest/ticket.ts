@@ -6,7 +6,15 @@ export function socketAddress(): string {
   const title = address.searchParams.get("title");
   if (title) document.title = title;
   history.replaceState(null, "", location.pathname);
+  if (address.searchParams.has("within")) addEventListener("keydown", leave, true);
   return address.href;
+}
+
+/** The guest gets every key, Tab too. Within the server's page, this one gives the keyboard back. */
+function leave(event: KeyboardEvent): void {
+  if (event.key !== "Escape" || !event.shiftKey) return;
+  event.stopPropagation();
+  parent.document.querySelector("main")?.focus();
 }
 
 /** Says how the connection is; nothing while it is there. */
@@ -16,4 +24,4 @@ export function say(text: string): void {
   line.hidden = text === "";
 }
 
-export const OVER = "The connection has ended. Ask for a new console address to go on.";
+export const OVER = "The connection has ended. Connect again, with a new address.";

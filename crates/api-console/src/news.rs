@@ -1,0 +1,150 @@
+//! What a page is told of changes in the store: which kinds of things to ask for again, and the events that they are.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bus::Draft;
+use serde::Serialize;
+use serde_json::{Value, json};
+use servers::{Action, DeletedServer, Server};
+use store::{Batch, Entry, Event, Record, Table};
+
+/// With more servers than this in one message, every server counts as changed.
+const SERVERS_MAX: usize = 100;
+/// The most events of one message: the newest.
+const EVENTS_MAX: usize = 50;
+
+/// Tables, by name, whose records projects may share. Every tenant hears that one has changed, and nothing else of it.
+const SHARED: [&str; 4] = ["image", "flavor", "network", "subnet"];
+/// Those of which a tenant hears unless the record is known to be another project's.
+const OWN: [&str; 10] = [
+    "volume",
+    "attachment of a volume",
+    "router",
+    "security group",
+    "floating IP",
+    "key pair",
+    "quota",
+    "network quota",
+    "role assignment",
+    "project",
+];
+/// Types of events that tenants get of their project, by their beginnings; and what they are told of each.
+const TENANTS_EVENTS: [&str; 9] =
+    ["compute.", "volume.", "image.", "network.", "subnet.", "port.", "router.", "floatingip.", "security_group."];
+const TENANTS_FACTS: [&str; 3] = ["name", "state", "request_id"];
+
+/// Who listens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Audience {
+    Operator,
+    /// Who may read everything in the project with this id.
+    Project(String),
+    /// Who may not even that.
+    Stranger,
+}
+
+impl Audience {
+    fn hears_of(&self, project: &str) -> bool {
+        match self {
+            Audience::Operator => true,
+            Audience::Project(own) => own == project,
+            Audience::Stranger => false,
+        }
+    }
+}
+
+/// One message.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct News {
+    /// Names of tables, and `server/ID` or `server/*`.
+    changed: BTreeSet<String>,
+    events: VecDeque<Value>,
+    /// Events that were left out.
+    missed: u64,
+}
+
+impl News {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.changed.is_empty() && self.events.is_empty()
+    }
+
+    pub(crate) fn of(name: &str) -> News {
+        News { changed: [name.to_owned()].into(), ..News::default() }
+    }
+
+    pub(crate) fn add(&mut self, audience: &Audience, batch: &Batch, events: Vec<Draft>) {
+        for event in &batch.events {
+            self.add_change(audience, event);
+        }
+        self.events.extend(events.into_iter().filter_map(|draft| shown(audience, draft)));
+        let too_many = self.events.len().saturating_sub(EVENTS_MAX);
+        self.missed += self.events.drain(..too_many).count() as u64;
+    }
+
+    fn add_change(&mut self, audience: &Audience, Event { key, entry }: &Event) {
+        let Some(table) = records::table_of(key.as_bytes()) else { return };
+        if [Server::TABLE, DeletedServer::TABLE, Action::TABLE].contains(&table.prefix) {
+            let project = entry.as_ref().and_then(|entry| project_of_server(table, entry));
+            if project.is_some_and(|project| audience.hears_of(&project)) {
+                let text = key.to_text();
+                let id = text[table.prefix.len()..].split('/').next().filter(|_| self.changed.len() < SERVERS_MAX);
+                self.changed.extend(["server".to_owned(), format!("server/{}", id.unwrap_or("*"))]);
+            }
+            return;
+        }
+        let is_own =
+            || entry.as_ref().and_then(|entry| project_of(table, entry)).is_none_or(|it| audience.hears_of(&it));
+        let is_heard = match audience {
+            Audience::Operator => true,
+            Audience::Project(_) => SHARED.contains(&table.name) || (OWN.contains(&table.name) && is_own()),
+            Audience::Stranger => false,
+        };
+        self.changed.extend(is_heard.then(|| table.name.to_owned()));
+    }
+}
+
+fn project_of_server(table: &Table, entry: &Entry) -> Option<String> {
+    Some(match table.prefix {
+        Server::TABLE => Server::decode_entry(entry).ok()?.0.project.to_string(),
+        Action::TABLE => Action::decode_entry(entry).ok()?.0.project,
+        _ => DeletedServer::decode_entry(entry).ok()?.0.0.project.to_string(),
+    })
+}
+
+fn project_of(table: &Table, entry: &Entry) -> Option<String> {
+    (table.data)(entry.record()?).into_iter().find(|(name, _)| *name == "project_id")?.1
+}
+
+fn shown(audience: &Audience, Draft { kind, subject, at, mut data }: Draft) -> Option<Value> {
+    if *audience != Audience::Operator {
+        let is_own = audience.hears_of(data.get("project_id")?.as_str()?);
+        (is_own && TENANTS_EVENTS.iter().any(|start| kind.starts_with(start))).then_some(())?;
+        data.retain(|name, _| TENANTS_FACTS.contains(&name.as_str()));
+    }
+    Some(json!({ "type": kind, "subject": subject, "at_us": at.as_micros(), "data": data }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_that_tenants_hear_of_exist() {
+        let all: Vec<_> = records::tables().map(|table| table.name).collect();
+        let missing: Vec<_> = SHARED.iter().chain(&OWN).filter(|name| !all.contains(name)).collect();
+        assert!(missing.is_empty(), "{missing:?} among {all:?}");
+    }
+
+    #[test]
+    fn message_keeps_the_newest_events_and_counts_the_rest() {
+        let draft = |at| Draft {
+            kind: "x".into(),
+            subject: String::new(),
+            at: world::Wall::from_micros(at),
+            data: <_>::default(),
+        };
+        let (mut news, batch) = (News::default(), Batch { revision: <_>::default(), events: Vec::new() });
+        news.add(&Audience::Operator, &batch, (0..500).map(draft).collect());
+        assert_eq!((news.events.len(), news.missed, &news.events[0]["at_us"]), (EVENTS_MAX, 450, &json!(450)));
+    }
+}

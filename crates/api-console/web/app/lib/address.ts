@@ -1,0 +1,33 @@
+// The address of the page. All that a page shows follows from it, so it can be shared.
+
+import { withQuery } from "./http";
+import { Shared, useShared } from "./shared";
+
+export const address = new Shared(new URL(location.href));
+
+export function go(to: string, how: "push" | "replace" = "push"): void {
+  history[`${how}State`](null, "", to);
+  address.value = new URL(location.href);
+}
+
+/** The parameters of the address, and what changes some of them. Lists begin anew then, unless `after` is among them. */
+export function useQuery(): [Record<string, string | undefined>, (changed: Record<string, string>) => void] {
+  const query = Object.fromEntries(useShared(address).searchParams);
+  return [query, (changed) => go(here({ after: "", ...changed }), "replace")];
+}
+
+/** This address, with other parameters. */
+export const here = (changed: Record<string, string>) =>
+  withQuery(location.pathname, { ...Object.fromEntries(address.value.searchParams), ...changed });
+
+addEventListener("popstate", () => {
+  address.value = new URL(location.href);
+});
+addEventListener("click", (event) => {
+  const link = (event.target as Element).closest("a");
+  const isPlain = !(event.metaKey || event.ctrlKey || event.shiftKey || event.altKey || event.button);
+  if (link && isPlain && link.origin === location.origin && !link.download && !link.hash) {
+    event.preventDefault();
+    go(link.pathname + link.search);
+  }
+});

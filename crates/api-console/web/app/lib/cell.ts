@@ -1,0 +1,118 @@
+// What coordinators answer, as far as pages show it. The messages are those of proto/mainstay/operator.
+
+export interface Status {
+  cell: string;
+  release: string;
+  servers: number;
+  nodes: number;
+  nodes_up: number;
+  works: number;
+  works_failing: number;
+  troubles: string[];
+  processes: { identity: string; roles: string[]; up: boolean; status: string; release: string }[];
+  last_audit: { at_us: number; found: number; silent: number; findings: Finding[] } | null;
+}
+
+export interface Finding {
+  about: string;
+  text: string;
+  next: string;
+}
+
+export interface CellNode {
+  name: string;
+  up: boolean;
+  status: string;
+  zone: string;
+  disabled: string;
+  servers: number;
+  amounts: { class: string; used: number; capacity: number }[];
+}
+
+export interface Operation {
+  id: string;
+  kind: string;
+  subject: string;
+  owner: string;
+  accepted_us: number;
+  request_id: string;
+  step: string;
+  undoing: boolean;
+  failures: number;
+  error: string;
+  abort: string;
+  waiting: boolean;
+  taken_from: string;
+}
+
+export interface JournalLine {
+  number: number;
+  event: string;
+  step: number;
+  at_us: number;
+  reason: string;
+}
+
+export interface Span {
+  id: number;
+  parent: number;
+  trace: number[];
+  name: string;
+  process: string;
+  start_us: number;
+  took_us: number;
+  error: string;
+}
+
+export interface Trace {
+  spans: Span[];
+  silent: string[];
+  actions: {
+    server: string;
+    action: string;
+    message: string;
+    steps: { name: string; start_us: number; took_us: number; error: string; undo: boolean }[];
+  }[];
+}
+
+export interface Refused {
+  reason: string;
+  count: number;
+  hosts: string[];
+}
+
+export interface Candidate {
+  host: string;
+  total: number;
+  scores: { weigher: string; weight: number; score: number }[];
+}
+
+export interface Why {
+  node: string;
+  hints: string[];
+  required_traits: string[];
+  forbidden_traits: string[];
+  decisions: { at_us: number; policy: string; weighed: number; candidates: Candidate[]; refusals: Refused[] }[];
+}
+
+export interface WhyNot {
+  judgement: { against: string[]; candidate: Candidate | null; better: Candidate[] };
+}
+
+export interface Fit {
+  fit: number;
+  placed: Record<string, number>;
+  refusals: Refused[];
+}
+
+export interface Reach {
+  from: { name: string };
+  to: { name: string };
+  traffic: string;
+  tries: { source: string; target: string; reached: boolean; because: string[] }[];
+  hosts: string[];
+}
+
+/** What the status and the nodes are made of. */
+export const OF_NODES = ["liveness", "node", "fence", "claim of capacity", "resource provider"];
+export const OF_OPERATIONS = ["operation", "journal entry", "liveness"];

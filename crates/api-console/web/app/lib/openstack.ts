@@ -1,0 +1,124 @@
+// What the OpenStack APIs answer, as far as pages show it.
+
+export interface Named {
+  id: string;
+  name: string;
+}
+
+export interface Flavor extends Named {
+  vcpus: number;
+  ram: number;
+  disk: number;
+}
+
+export interface Server extends Named {
+  status: string;
+  tenant_id: string;
+  created: string;
+  key_name: string | null;
+  locked: boolean;
+  image: { id: string } | "";
+  flavor: Omit<Flavor, keyof Named> & { original_name: string };
+  fault?: { message: string };
+  security_groups?: { name: string }[];
+  addresses: Record<string, { addr: string; version: number; "OS-EXT-IPS:type": "fixed" | "floating" }[]>;
+  "OS-EXT-STS:task_state": string | null;
+  "OS-EXT-AZ:availability_zone": string;
+  "OS-EXT-SRV-ATTR:host"?: string | null;
+}
+
+export interface Action {
+  action: string;
+  instance_uuid: string;
+  request_id: string;
+  start_time: string;
+  updated_at: string;
+  message: string | null;
+  events?: { event: string; start_time: string; finish_time: string | null; result: string; details?: string | null }[];
+}
+
+export interface Volume extends Named {
+  status: string;
+  size: number;
+  created_at: string;
+  attachments: { server_id: string; device: string | null }[];
+  "os-vol-tenant-attr:tenant_id": string;
+}
+
+export interface Image extends Named {
+  status: string;
+  size: number | null;
+  disk_format: string | null;
+  visibility: string;
+  owner: string;
+  created_at: string;
+}
+
+export interface Network extends Named {
+  project_id: string;
+  shared: boolean;
+  mtu: number;
+  status: string;
+  "router:external": boolean;
+}
+
+export interface Subnet extends Named {
+  network_id: string;
+  cidr: string;
+  gateway_ip: string | null;
+  enable_dhcp: boolean;
+}
+
+export interface Port extends Named {
+  device_id: string;
+  device_owner: string;
+  mac_address: string;
+  status: string;
+  fixed_ips: { ip_address: string }[];
+}
+
+export interface Rule {
+  id: string;
+  direction: "ingress" | "egress";
+  ethertype: string;
+  protocol: string | null;
+  port_range_min: number | null;
+  port_range_max: number | null;
+  remote_ip_prefix: string | null;
+  remote_group_id: string | null;
+}
+
+export interface SecurityGroup extends Named {
+  project_id: string;
+  security_group_rules: Rule[];
+}
+
+export interface Router extends Named {
+  status: string;
+  external_gateway_info: { network_id: string } | null;
+}
+
+export interface FloatingIp {
+  id: string;
+  floating_ip_address: string;
+  fixed_ip_address: string | null;
+  port_details?: { device_id: string } | null;
+}
+
+export interface KeyPair {
+  name: string;
+  fingerprint: string;
+}
+
+/** Floating addresses first, then IPv4: the first one is the one to log in at. */
+export function addressesOf(server: Server) {
+  const all = Object.entries(server.addresses).flatMap(([network, list]) =>
+    list.map((it) => ({
+      network,
+      address: it.addr,
+      isFloating: it["OS-EXT-IPS:type"] === "floating",
+      version: it.version,
+    })),
+  );
+  return all.sort((one, other) => +other.isFloating - +one.isFloating || one.version - other.version);
+}

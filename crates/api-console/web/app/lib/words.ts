@@ -1,0 +1,49 @@
+// Numbers, sizes and times for people, and texts for a shell.
+
+const NUMBERS = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
+
+export const number = (value: number) => NUMBERS.format(value);
+export const count = (value: number, one: string, many = `${one}s`) => `${number(value)} ${value === 1 ? one : many}`;
+export const capital = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+export const isId = (text: string) => /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/i.test(text);
+
+export function bytes(value: number): string {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+  const power = Math.min(Math.floor(Math.log2(Math.max(value, 1)) / 10), units.length - 1);
+  return `${number(value / 1024 ** power)} ${units[power]}`;
+}
+export const mib = (value: number) => (value ? bytes(value * 2 ** 20) : "0");
+export const gib = (value: number) => mib(value * 1024);
+
+export function span(micros: number): string {
+  if (micros < 1e6) return `${number(micros < 1e4 ? micros / 1e3 : Math.round(micros / 1e3))} ms`;
+  return micros < 60e6 ? `${number(micros / 1e6)} s` : age(micros);
+}
+
+export function age(micros: number): string {
+  const seconds = Math.max(Math.floor(micros / 1e6), 0);
+  if (seconds < 60) return `${seconds} s`;
+  if (seconds < 3600) return `${Math.floor(seconds / 60)} min`;
+  return seconds < 172_800 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86_400)} days`;
+}
+
+/** Microseconds since 1970 of a time of the APIs, which is in UTC whether it says so or not. */
+export function micros(time: string): number {
+  const fraction = time.match(/\.(\d+)/)?.[1] ?? "0";
+  return Date.parse(`${time.slice(0, 19)}Z`) * 1000 + Math.round(Number(`0.${fraction}`) * 1e6);
+}
+
+/** One word for a shell, whatever is in it. */
+export function quoted(text: string): string {
+  const plain = text.replace(/[\p{Cc}\p{Cf}]/gu, " ");
+  return /^[\w@%+=:,./-]+$/.test(plain) ? plain : `'${plain.replaceAll("'", "'\\''")}'`;
+}
+
+/** ` --name value`, if there is a value. */
+export const option = (name: string, value: string | undefined) => (value ? ` --${name} ${quoted(value)}` : "");
+
+/** A pattern that finds exactly this text. */
+export const literally = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+
+export const size = (flavor: { vcpus: number; ram: number; disk: number }) =>
+  `${count(flavor.vcpus, "vCPU")}, ${mib(flavor.ram)}${flavor.disk ? `, ${gib(flavor.disk)} disk` : ""}`;

@@ -1,0 +1,122 @@
+// What happens, as it happens.
+
+import { useQuery } from "../lib/address";
+import { compute, get, withQuery } from "../lib/http";
+import { type CellEvent, heard } from "../lib/live";
+import { useAnswer } from "../lib/load";
+import type { Action, Named } from "../lib/openstack";
+import { isOperator } from "../lib/session";
+import { useShared } from "../lib/shared";
+import { micros } from "../lib/words";
+import { Page, Section, When } from "../parts/page";
+import { finds, PagedHere, Search, Table } from "../parts/table";
+import { Ago, State } from "../parts/values";
+import { actionWord, Result } from "./server/history";
+
+const SERVERS_ASKED = 10;
+const EARLIER_MAX = 20;
+
+const isOfServer = ({ type }: CellEvent) => type.startsWith("compute.instance.");
+const pathOf = (server: string, request: string) =>
+  isOperator() ? `/requests/${request}` : withQuery(`/servers/${server}/history`, { request });
+
+function Kind({ event }: { event: CellEvent }) {
+  const { type, subject, data } = event;
+  const name = (
+    <code class={type.endsWith(".error") ? "bad" : undefined}>{type.replace("compute.instance.", "server.")}</code>
+  );
+  return data.request_id ? <a href={pathOf(subject, data.request_id)}>{name}</a> : name;
+}
+
+/** The cell keeps no events. What it keeps of the past are the requests of each server. */
+async function earlier() {
+  const { servers } = await get<{ servers: Named[] }>(
+    compute("servers", { limit: SERVERS_ASKED, all_tenants: isOperator() }),
+  );
+  const of = async (server: Named) => {
+    const path = compute(`servers/${server.id}/os-instance-actions`, { limit: EARLIER_MAX });
+    const told = await get<{ instanceActions: Action[] }>(path).catch(() => undefined);
+    return (told?.instanceActions ?? []).map((action) => ({ ...action, server, at: micros(action.start_time) }));
+  };
+  return (await Promise.all(servers.map(of)))
+    .flat()
+    .sort((one, other) => other.at - one.at)
+    .slice(0, EARLIER_MAX);
+}
+
+export function Events() {
+  const [[{ q }], { events, hasGaps }] = [useQuery(), useShared(heard)];
+  const before = useAnswer("earlier", [], earlier);
+  const shown = events.filter(({ type, subject, data }) =>
+    finds(q, type, type.replace("compute.instance.", "server."), subject, data.name, data.request_id, data.host),
+  );
+  return (
+    <Page title="Events" command={isOperator() ? "mainstay events watch" : "openstack server event list SERVER"}>
+      <Section title="Since this tab was opened" actions={<Search label="Type, name or id" />}>
+        <PagedHere
+          label="Events"
+          rows={shown}
+          id={(it) => `${it.number}`}
+          empty={q ? "No event fits this search." : "Nothing has happened yet. It shows here as soon as it does."}
+          columns={[
+            { name: "Event", cell: (event) => <Kind event={event} /> },
+            {
+              name: "About",
+              kind: "name",
+              cell: (it) =>
+                isOfServer(it) ? (
+                  <a href={`/servers/${it.subject}`}>
+                    <bdi>{it.data.name ?? it.subject}</bdi>
+                  </a>
+                ) : (
+                  <bdi title={it.subject}>{it.data.name || <code>{it.subject.slice(0, 8)}</code>}</bdi>
+                ),
+            },
+            { name: "State", kind: "wide", cell: ({ data }) => data.state && <State state={data.state} /> },
+            isOperator() && { name: "Node", kind: "wider", cell: ({ data }) => data.host },
+            {
+              name: "Time",
+              kind: "number wide",
+              cell: (it) => <time>{new Date(it.at_us / 1000).toLocaleTimeString("en-GB")}</time>,
+            },
+          ]}
+        />
+        {hasGaps && (
+          <p>
+            <small>Some may be missing: this tab was hidden or cut off, or they came too fast.</small>
+          </p>
+        )}
+      </Section>
+      <Section title="Last requests of the newest servers">
+        <When loaded={before}>
+          {(rows) => (
+            <Table
+              label="Last requests"
+              rows={rows.filter((it) => finds(q, it.action, it.server.name, it.server.id, it.request_id))}
+              question={q}
+              id={(it) => it.request_id + it.server.id}
+              empty="There are none."
+              columns={[
+                {
+                  name: "Request",
+                  cell: (it) => <a href={pathOf(it.server.id, it.request_id)}>{actionWord(it.action)}</a>,
+                },
+                {
+                  name: "Server",
+                  kind: "name",
+                  cell: ({ server }) => (
+                    <a href={`/servers/${server.id}`}>
+                      <bdi>{server.name}</bdi>
+                    </a>
+                  ),
+                },
+                { name: "Result", kind: "wide", cell: (it) => <Result of={it} /> },
+                { name: "When", kind: "number", cell: (it) => <Ago at={it.at} /> },
+              ]}
+            />
+          )}
+        </When>
+      </Section>
+    </Page>
+  );
+}

@@ -1,0 +1,81 @@
+// Whether one server reaches another, and what decides it.
+
+import { here, useQuery } from "../../lib/address";
+import type { Reach } from "../../lib/cell";
+import * as choices from "../../lib/choices";
+import { cell } from "../../lib/http";
+import { useGet } from "../../lib/load";
+import { isOperator } from "../../lib/session";
+import { capital, option, quoted } from "../../lib/words";
+import { type Field, Fields, type Values } from "../../parts/fields";
+import { Section, When } from "../../parts/page";
+
+const FIELDS: Field[] = [
+  { name: "from", label: "From", choices: choices.servers, optional: "Choose a server" },
+  { name: "to", label: "To", choices: choices.servers, optional: "Choose a server" },
+  { name: "kind", label: "With", choices: choices.among({ tcp: "TCP", udp: "UDP" }), optional: "A ping" },
+];
+const PORT: Field = { name: "port", label: "Port", kind: "number", initial: "22", max: 65_535 };
+const TOPICS = ["server", "security group", "router", "network", "subnet", "port"];
+
+const portOf = ({ kind, port }: Values) =>
+  kind ? `${Math.min(Math.floor(Math.abs(Number(port))) || 22, 65_535)}` : undefined;
+
+export function reachCommand(asked: Values): string {
+  const { from, to, kind } = asked;
+  if (!from || !to || !isOperator()) return "";
+  return `mainstay explain ${quoted(from)} ${quoted(to)}${option("port", portOf(asked))}${kind === "udp" ? " --udp" : ""}`;
+}
+
+export function Reaching() {
+  const [query, change] = useQuery();
+  const { from, to, kind } = query;
+  const loaded = useGet<Reach>(
+    from && to ? cell("reach", { from, to, port: portOf(query), udp: kind === "udp" }) : undefined,
+    TOPICS,
+  );
+  return (
+    <Section title="Who reaches whom?">
+      <div class="question">
+        <Fields fields={kind ? [...FIELDS, PORT] : FIELDS} values={query} onChange={change} />
+      </div>
+      <div role="status">{from && to && <When loaded={loaded}>{(reach) => <Answer reach={reach} />}</When>}</div>
+    </Section>
+  );
+}
+
+function Answer({ reach: { from, to, traffic, tries, hosts } }: { reach: Reach }) {
+  const reaches = tries.some((it) => it.reached);
+  const lacksRule = tries.some((it) => it.because[0]?.startsWith("no rule"));
+  return (
+    <>
+      <p class={`verdict ${reaches ? "good" : "bad"}`}>
+        {reaches ? "Yes" : "No"}. <bdi>{from.name}</bdi> {reaches ? "reaches" : "does not reach"} <bdi>{to.name}</bdi>{" "}
+        <small>{traffic}</small>
+      </p>
+      <ul class="concerns">
+        {!tries.length && <li class="bad">It has no address yet.</li>}
+        {tries.map(({ source, target, reached, because }) => (
+          <li key={target} class={reached ? "good" : "bad"}>
+            <code>{source || "?"}</code> to <code>{target}</code>
+            {because.map((reason) => (
+              <small key={reason} class="line">
+                <bdi>{capital(reason)}</bdi>
+              </small>
+            ))}
+          </li>
+        ))}
+        {hosts.map((difference) => (
+          <li key={difference} class="warn">
+            But: {difference}.
+          </li>
+        ))}
+      </ul>
+      {!reaches && lacksRule && (
+        <p>
+          A rule in one of its <a href={here({ show: "groups", after: "" })}>security groups</a> would let it pass.
+        </p>
+      )}
+    </>
+  );
+}

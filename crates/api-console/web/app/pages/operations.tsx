@@ -1,0 +1,176 @@
+// Operations in flight, and one with its journal.
+
+import { useEffect } from "preact/hooks";
+import { useQuery } from "../lib/address";
+import { type JournalLine, OF_OPERATIONS, type Operation } from "../lib/cell";
+import { cell, post } from "../lib/http";
+import { type Loaded, useGet } from "../lib/load";
+import { capital, count, isId, span } from "../lib/words";
+import { type Job, JobButton } from "../parts/jobs";
+import { Facts, Page, Section, When } from "../parts/page";
+import { type Column, finds, PagedHere, Search, Table } from "../parts/table";
+import { Ago, Name, State } from "../parts/values";
+
+/** A failed attempt writes nothing to the store, so no stream tells of it. It is asked for, while an operation is shown. */
+const ATTEMPTS_MS = 3000;
+
+function useAttempts(loaded: Loaded<unknown>, isUnderWay: boolean): void {
+  useEffect(() => {
+    const timer = isUnderWay ? setInterval(() => document.hidden || loaded.reload(), ATTEMPTS_MS) : undefined;
+    return () => clearInterval(timer);
+  }, [isUnderWay]);
+}
+
+export function useOperations() {
+  const loaded = useGet<{ works: Operation[] }>(cell("operations"), OF_OPERATIONS);
+  useAttempts(loaded, Boolean(loaded.value?.works.length));
+  return loaded;
+}
+
+const kindWord = (kind: string) => capital(kind.replace(/[._-]/g, " "));
+const stepOf = (it: Operation) => (it.undoing ? `undo: ${it.step}` : it.step);
+const Subject = ({ of }: { of: Operation }) =>
+  isId(of.subject) ? <Name kind="server" id={of.subject} /> : <bdi>{of.subject}</bdi>;
+
+function Progress({ of }: { of: Operation }) {
+  if (of.failures) return <State state={count(of.failures, "failure")} tone="bad" />;
+  return of.waiting ? <State state="waiting" tone="idle" /> : <State state="running" />;
+}
+
+const retry = ({ id, kind }: Operation): Job => ({
+  label: "Retry",
+  subject: kindWord(kind),
+  command: () => `mainstay work retry ${id}`,
+  run: () => post(cell("retry", { id })),
+  done: "It is being tried again.",
+});
+
+export const OPERATION_COLUMNS: Column<Operation>[] = [
+  { name: "Operation", cell: (it) => <a href={`/operations/${it.id}`}>{kindWord(it.kind)}</a> },
+  { name: "Of", kind: "wide", cell: (it) => <Subject of={it} /> },
+  {
+    name: "Step",
+    kind: "text wide",
+    cell: (it) => (
+      <>
+        {stepOf(it)}{" "}
+        <small>
+          <bdi>{it.error}</bdi>
+        </small>
+      </>
+    ),
+  },
+  { name: "State", cell: (it) => <Progress of={it} /> },
+  { name: "For", kind: "number", cell: (it) => <Ago at={it.accepted_us} bare /> },
+  { name: "Actions", kind: "tools wide", cell: (it) => it.failures > 0 && <JobButton job={retry(it)} look="quiet" /> },
+];
+
+export function Operations() {
+  const [[{ q }], loaded] = [useQuery(), useOperations()];
+  const empty = q
+    ? "No operation fits this search."
+    : "Nothing is under way. Most operations are over within a second.";
+  return (
+    <Page title="Operations" command="mainstay work list">
+      <div class="card">
+        <search>
+          <Search label="Kind, step, error or id" />
+        </search>
+        <When loaded={loaded}>
+          {({ works }) => (
+            <PagedHere
+              label="Operations"
+              id={(it) => it.id}
+              columns={OPERATION_COLUMNS}
+              empty={empty}
+              rows={works.filter((it) =>
+                finds(q, kindWord(it.kind), it.step, it.error, it.id, it.subject, it.request_id),
+              )}
+            />
+          )}
+        </When>
+      </div>
+    </Page>
+  );
+}
+
+export function OperationPage({ id }: { id: string }) {
+  const loaded = useGet<{ work: Operation; journal: JournalLine[] }>(cell("operation", { id }), OF_OPERATIONS);
+  const work = loaded.value?.work;
+  useAttempts(loaded, Boolean(work));
+  const frame = { within: ["Operations", "/operations"] as [string, string], command: `mainstay work show ${id}` };
+  if (loaded.error?.status === 422) {
+    return (
+      <Page title="This operation is over" {...frame}>
+        <p class="note">
+          Its journal has gone with it. What came of it is in its server's history, and under{" "}
+          <a href="/events">Events</a>.
+        </p>
+      </Page>
+    );
+  }
+  return (
+    <Page
+      title={work ? kindWord(work.kind) : "Operation"}
+      {...frame}
+      beside={work && <Progress of={work} />}
+      actions={work && <JobButton job={retry(work)} />}
+    >
+      <When loaded={loaded}>
+        {({ work: it, journal }) => (
+          <>
+            {it.error && (
+              <p class="note bad">
+                <bdi>{capital(it.error)}</bdi>. It is tried again by itself. Once the cause is gone, Retry saves the
+                wait.
+              </p>
+            )}
+            <Section title="What it is">
+              <Facts
+                facts={[
+                  ["Of", <Subject key="of" of={it} />],
+                  ["Step", stepOf(it)],
+                  ["Given up because", it.abort],
+                  ["Accepted", <Ago key="at" at={it.accepted_us} />],
+                  ["Coordinator", it.owner + (it.taken_from && `, taken over from ${it.taken_from}`)],
+                  [
+                    "Request",
+                    it.request_id && (
+                      <a key="request" href={`/requests/${it.request_id}`}>
+                        <code>{it.request_id}</code>
+                      </a>
+                    ),
+                  ],
+                ]}
+              />
+            </Section>
+            <Section title="Journal">
+              <Table
+                label="Journal"
+                rows={journal.slice(-200)}
+                id={(line) => `${line.number}`}
+                empty="No step has ended yet."
+                columns={[
+                  { name: "Step", kind: "number", cell: (line) => line.step + 1 },
+                  {
+                    name: "What happened",
+                    kind: "text",
+                    cell: (line) => (
+                      <>
+                        {capital(line.event)}{" "}
+                        <small>
+                          <bdi>{line.reason}</bdi>
+                        </small>
+                      </>
+                    ),
+                  },
+                  { name: "After", kind: "number", cell: (line) => span(Math.max(line.at_us - it.accepted_us, 0)) },
+                ]}
+              />
+            </Section>
+          </>
+        )}
+      </When>
+    </Page>
+  );
+}

@@ -1,0 +1,185 @@
+// The project: its quota, its members, and what one's own tools need.
+
+import { compute, identity, post, remove } from "../lib/http";
+import { useGet } from "../lib/load";
+import type { KeyPair, Named } from "../lib/openstack";
+import { me } from "../lib/session";
+import { quoted } from "../lib/words";
+import { type Job, JobButton } from "../parts/jobs";
+import { Page, Section, When } from "../parts/page";
+import { Meters, useQuota } from "../parts/quota";
+import { PagedHere, Table } from "../parts/table";
+
+const AUTHORITY = "mainstay.crt";
+
+/** Values are written as JSON, which is YAML whatever is in them. */
+function saveClouds(auth: Record<string, string>, kind: string): void {
+  const { public_url, region } = me();
+  const lines = (values: object, indent: string) =>
+    Object.entries(values)
+      .map(([name, value]) => `${indent}${name}: ${JSON.stringify(value)}\n`)
+      .join("");
+  const text = `clouds:\n  mainstay:\n${lines({ auth_type: kind, region_name: region, interface: "public", cacert: AUTHORITY }, "    ")}    auth:\n${lines({ auth_url: `${public_url}/identity/v3`, ...auth }, "      ")}`;
+  const href = URL.createObjectURL(new Blob([text], { type: "application/yaml" }));
+  Object.assign(document.createElement("a"), { href, download: "clouds.yaml" }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 10_000);
+}
+
+const withPassword: Job = {
+  label: "clouds.yaml",
+  command: () => "openstack configuration show",
+  run: async () =>
+    saveClouds(
+      { username: me().user.name, user_domain_name: me().user.domain, project_id: me().project?.id ?? "" },
+      "password",
+    ),
+  done: "The client will ask for your password.",
+};
+
+const withCredential: Job = {
+  label: "clouds.yaml with a secret",
+  fields: [
+    {
+      name: "name",
+      label: "Name of the credential",
+      hint: "For scripts. It has your roles in this project until you delete it, and is in this file only.",
+    },
+  ],
+  command: ({ name }) => `openstack application credential create -- ${quoted(name || "NAME")}`,
+  async run({ name = "" }) {
+    const path = identity(`users/${me().user.id}/application_credentials`);
+    const { application_credential: made } = await post<{ application_credential: { id: string; secret: string } }>(
+      path,
+      { application_credential: { name: name.trim() } },
+    );
+    saveClouds(
+      { application_credential_id: made.id, application_credential_secret: made.secret },
+      "v3applicationcredential",
+    );
+  },
+  done: "Keep the file where only you can read it.",
+};
+
+const addKey: Job = {
+  label: "Add key",
+  fields: [
+    { name: "name", label: "Name" },
+    { name: "key", label: "Public key", kind: "lines", hint: "The content of a file like ~/.ssh/id_ed25519.pub." },
+  ],
+  command: ({ name }) => `openstack keypair create --public-key ~/.ssh/id_ed25519.pub -- ${quoted(name || "NAME")}`,
+  run: ({ name = "", key = "" }) =>
+    post(compute("os-keypairs"), { keypair: { name: name.trim(), public_key: key.trim() } }),
+  done: "The key is added.",
+};
+
+const removeKey = ({ name }: KeyPair): Job => ({
+  label: "Remove",
+  subject: name,
+  warning: "Servers that have this key keep it. New ones cannot get it.",
+  command: () => `openstack keypair delete -- ${quoted(name)}`,
+  run: () => remove(compute(`os-keypairs/${encodeURIComponent(name)}`)),
+  done: "The key is removed.",
+});
+
+function Members() {
+  const { project, user, roles } = me();
+  const path = identity("role_assignments", { "scope.project.id": project?.id, include_names: true, effective: true });
+  const loaded = useGet<{ role_assignments: { user: Named; role: Named }[] }>(path, [
+    "role assignment",
+    "membership",
+    "user",
+  ]);
+  const isHidden = loaded.error?.status === 403;
+  const members = new Map(isHidden ? [[user.id, { ...user, roles: new Set(roles) }]] : []) as Map<
+    string,
+    Named & { roles: Set<string> }
+  >;
+  for (const { user: member, role } of loaded.value?.role_assignments ?? []) {
+    members.set(member.id, { ...member, roles: (members.get(member.id)?.roles ?? new Set<string>()).add(role.name) });
+  }
+  const table = () => (
+    <PagedHere
+      label="Members"
+      rows={[...members.values()]}
+      id={(it) => it.id}
+      empty="It has no members."
+      columns={[
+        { name: "User", kind: "name", cell: (it) => <bdi>{it.name}</bdi> },
+        { name: "Roles", kind: "text", cell: (it) => <bdi>{[...it.roles].sort().join(", ")}</bdi> },
+      ]}
+    />
+  );
+  return (
+    <Section title="Members">
+      {isHidden ? (
+        <>
+          {table()}
+          <p>
+            <small>Your roles do not let you see the others. An administrator can.</small>
+          </p>
+        </>
+      ) : (
+        <When loaded={loaded}>{table}</When>
+      )}
+    </Section>
+  );
+}
+
+export function Project() {
+  const [{ project, is_credential }, quota] = [me(), useQuota()];
+  const keys = useGet<{ keypairs: { keypair: KeyPair }[] }>(compute("os-keypairs"), ["key pair"]);
+  return (
+    <Page
+      title={project?.name ?? "Project"}
+      beside={<code>{project?.id}</code>}
+      command="openstack quota show --usage; openstack keypair list"
+    >
+      <Section title="Quota and use">
+        <When loaded={quota}>{(it) => <Meters amounts={Object.values(it)} />}</When>
+      </Section>
+      <div class="halves">
+        <Members />
+        <Section title="Your SSH keys" actions={<JobButton job={addKey} />}>
+          <When loaded={keys}>
+            {({ keypairs }) => (
+              <Table
+                label="SSH keys"
+                rows={keypairs.map((it) => it.keypair)}
+                id={(it) => it.name}
+                empty="Add one to log in to new servers."
+                columns={[
+                  {
+                    name: "Name",
+                    kind: "name",
+                    cell: (it) => (
+                      <>
+                        <bdi>{it.name}</bdi>
+                        <small class="line">
+                          <code>{it.fingerprint}</code>
+                        </small>
+                      </>
+                    ),
+                  },
+                  { name: "Actions", kind: "tools", cell: (it) => <JobButton job={removeKey(it)} look="quiet" /> },
+                ]}
+              />
+            )}
+          </When>
+        </Section>
+      </div>
+      <Section title="For your tools">
+        <p>
+          Put <code>clouds.yaml</code> and the certificate into one directory, and run{" "}
+          <code>openstack --os-cloud mainstay server list</code> there. Terraform and Ansible read the same file.
+        </p>
+        <div class="actions start">
+          <JobButton job={withPassword} />
+          {!is_credential && <JobButton job={withCredential} />}
+          <a class="button" href="/console/authority.crt" download={AUTHORITY}>
+            Certificate
+          </a>
+        </div>
+      </Section>
+    </Page>
+  );
+}

@@ -1,0 +1,95 @@
+// What was asked of a server, and the steps of each request in time.
+
+import { here, useQuery } from "../../lib/address";
+import { compute } from "../../lib/http";
+import { useGet } from "../../lib/load";
+import type { Action } from "../../lib/openstack";
+import { isOperator } from "../../lib/session";
+import { capital, micros, span } from "../../lib/words";
+import { Empty, Section, When } from "../../parts/page";
+import { Paged, pageAfter } from "../../parts/table";
+import { Ago, State } from "../../parts/values";
+import { Waterfall } from "../../parts/waterfall";
+
+export const actionWord = (action: string) =>
+  capital(action.replace(/[A-Z]/g, " $&").replace(/[_-]/g, " ").toLowerCase());
+
+/** Its record is written when it is accepted, and when it has ended. */
+const took = (it: Action) => micros(it.updated_at) - micros(it.start_time);
+
+export function Result({ of }: { of: Action }) {
+  if (of.message) return <State state="failed" tone="bad" />;
+  return took(of) ? <State state="done" tone="good" /> : <State state="accepted" />;
+}
+
+function Steps({ id, request }: { id: string; request: string }) {
+  const path = compute(`servers/${id}/os-instance-actions/${encodeURIComponent(request)}`);
+  const loaded = useGet<{ instanceAction: Action }>(path, [`server/${id}`]);
+  const action = loaded.value?.instanceAction;
+  const stretches = (action?.events ?? []).map(({ event, start_time, finish_time, result, details }) => ({
+    name: event,
+    start: micros(start_time),
+    took: finish_time ? micros(finish_time) - micros(start_time) : 0,
+    error: result === "Error" ? (details ?? "It failed.") : "",
+  }));
+  return (
+    <Section
+      title={action ? `${actionWord(action.action)}, step by step` : "Steps"}
+      actions={isOperator() && <a href={`/requests/${request}`}>Through all processes</a>}
+    >
+      <When loaded={loaded}>
+        {() =>
+          stretches.length ? <Waterfall label="Steps" stretches={stretches} /> : <Empty>No step has ended yet.</Empty>
+        }
+      </When>
+      <p>
+        <small>
+          Request <code>{request}</code>
+        </small>
+      </p>
+    </Section>
+  );
+}
+
+export function History({ id }: { id: string }) {
+  const [{ request, after }] = useQuery();
+  const loaded = useGet<{ instanceActions: Action[] }>(compute(`servers/${id}/os-instance-actions`, pageAfter(after)), [
+    `server/${id}`,
+  ]);
+  const shown = request ?? loaded.value?.instanceActions[0]?.request_id;
+  return (
+    <>
+      {shown && <Steps id={id} request={shown} />}
+      <Section title="Requests">
+        <When loaded={loaded}>
+          {({ instanceActions }) => (
+            <Paged
+              label="Requests"
+              rows={instanceActions}
+              id={(it) => it.request_id}
+              question={loaded.key}
+              empty="None is remembered."
+              columns={[
+                {
+                  name: "Request",
+                  kind: "name",
+                  cell: (it) => (
+                    <a href={here({ request: it.request_id })} aria-current={it.request_id === shown}>
+                      {actionWord(it.action)}
+                    </a>
+                  ),
+                },
+                {
+                  name: "Result",
+                  cell: (it) => <Result of={it} />,
+                },
+                { name: "Took", kind: "number wide", cell: (it) => (took(it) ? span(took(it)) : "") },
+                { name: "When", kind: "number", cell: (it) => <Ago at={it.start_time} /> },
+              ]}
+            />
+          )}
+        </When>
+      </Section>
+    </>
+  );
+}

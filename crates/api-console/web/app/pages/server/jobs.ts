@@ -1,0 +1,119 @@
+// What can be done to a server, as it is now.
+
+import * as choices from "../../lib/choices";
+import { compute, get, network, post, Refusal, remove, send } from "../../lib/http";
+import type { Port, Server } from "../../lib/openstack";
+import { isOperator } from "../../lib/session";
+import { option, quoted } from "../../lib/words";
+import type { Job } from "../../parts/jobs";
+
+/** Label, the states in which it is offered, the request, the words of the command, and what is said then. */
+const PLAIN: [string, string[], object, string, string][] = [
+  ["Confirm resize", ["VERIFY_RESIZE"], { confirmResize: null }, "resize confirm", "keeps its new size"],
+  ["Revert resize", ["VERIFY_RESIZE"], { revertResize: null }, "resize revert", "goes back to its old size"],
+  ["Start", ["SHUTOFF"], { "os-start": null }, "start", "is starting"],
+  ["Stop", ["ACTIVE"], { "os-stop": null }, "stop", "is stopping"],
+  ["Unpause", ["PAUSED"], { unpause: null }, "unpause", "goes on"],
+  ["Resume", ["SUSPENDED"], { resume: null }, "resume", "goes on"],
+  ["Unshelve", ["SHELVED_OFFLOADED"], { unshelve: null }, "unshelve", "comes back"],
+  ["Unrescue", ["RESCUE"], { unrescue: null }, "unrescue", "starts from its own disk"],
+  ["Reboot", ["ACTIVE"], { reboot: { type: "SOFT" } }, "reboot", "is rebooting"],
+  ["Hard reboot", ["ACTIVE", "PAUSED", "ERROR"], { reboot: { type: "HARD" } }, "reboot --hard", "is rebooting"],
+  ["Pause", ["ACTIVE"], { pause: null }, "pause", "is pausing"],
+  ["Suspend", ["ACTIVE"], { suspend: null }, "suspend", "is being suspended"],
+  ["Shelve", ["ACTIVE", "SHUTOFF"], { shelve: null }, "shelve", "is being shelved"],
+];
+
+async function addFloatingIp(server: Server, from: string | undefined): Promise<unknown> {
+  const { ports } = await get<{ ports: Port[] }>(network("ports", { device_id: server.id }));
+  if (!ports[0]) throw new Refusal(409, "This server is on no network. Add it to one: `openstack server add network`");
+  return post(network("floatingips"), {
+    floatingip: { floating_network_id: from, port_id: ports[0].id, project_id: server.tenant_id },
+  });
+}
+
+/** The one that is wanted most comes first. */
+export function jobsOf(server: Server): Job[] {
+  const { id, name: subject, status } = server;
+  const [path, rests] = [compute(`servers/${id}`), !server["OS-EXT-STS:task_state"]];
+  const act = (request: object) => post(`${path}/action`, request);
+  const isIn = (...states: string[]) => rests && states.includes(status);
+  const isSteady = isIn("ACTIVE", "SHUTOFF");
+  const plain = PLAIN.filter(([, states]) => isIn(...states)).map(
+    ([label, , request, words, done]): Job => ({
+      label,
+      subject,
+      command: () => `openstack server ${words} ${id}`,
+      run: () => act(request),
+      done: `${subject} ${done}.`,
+    }),
+  );
+  const asking: (Job | false)[] = [
+    isSteady && {
+      label: "Resize",
+      subject,
+      fields: [
+        {
+          name: "flavor",
+          label: "New size",
+          choices: choices.flavors,
+          hint: "The server restarts. Then you confirm the new size, or revert it.",
+        },
+      ],
+      command: ({ flavor }) => `openstack server resize${option("flavor", flavor)} ${id}`,
+      run: ({ flavor }) => act({ resize: { flavorRef: flavor } }),
+      done: `${subject} is being resized.`,
+    },
+    isSteady && {
+      label: "Attach volume",
+      subject,
+      fields: [{ name: "volume", label: "Volume", choices: choices.freeVolumesOf(server.tenant_id) }],
+      command: ({ volume }) => `openstack server add volume ${id} ${volume}`,
+      run: ({ volume }) => post(`${path}/os-volume_attachments`, { volumeAttachment: { volumeId: volume } }),
+      done: "The volume is being attached.",
+    },
+    isSteady && {
+      label: "Add floating IP",
+      subject,
+      fields: [{ name: "from", label: "External network", choices: choices.externalNetworks }],
+      command: ({ from }) =>
+        `openstack floating ip create --port "$(openstack port list --server ${id} -f value -c ID | head -1)" ${from}`,
+      run: ({ from }) => addFloatingIp(server, from),
+      done: `${subject} has a floating IP.`,
+    },
+    isSteady && {
+      label: "Make image",
+      subject,
+      fields: [{ name: "name", label: "Name of the image", initial: subject }],
+      command: ({ name }) => `openstack server image create${option("name", name)} ${id}`,
+      run: ({ name = "" }) => act({ createImage: { name: name.trim() } }),
+      done: "The image is being made.",
+    },
+    isOperator() &&
+      isIn("ACTIVE", "PAUSED") && {
+        label: "Move live",
+        subject,
+        fields: [{ name: "host", label: "To", choices: choices.nodes, optional: "The best node" }],
+        command: ({ host }) => `openstack server migrate --live-migration${option("host", host)} ${id}`,
+        run: ({ host }) => act({ "os-migrateLive": { host: host || null, block_migration: "auto" } }),
+        done: `${subject} is moving.`,
+      },
+    {
+      label: "Rename",
+      subject,
+      fields: [{ name: "name", label: "New name", initial: subject }],
+      command: ({ name = "" }) => `openstack server set --name=${quoted(name)} ${id}`,
+      run: ({ name = "" }) => send("PUT", path, { server: { name: name.trim() } }),
+      done: "The server is renamed.",
+    },
+    {
+      label: "Delete",
+      subject,
+      warning: "The server and all that is on its own disk will be gone for good.",
+      command: () => `openstack server delete ${id}`,
+      run: () => remove(path),
+      done: `${subject} is being deleted.`,
+    },
+  ];
+  return [...plain, ...asking.filter((job) => job !== false)];
+}

@@ -1,0 +1,170 @@
+// Why a server is where it is, and why not elsewhere.
+
+import { useQuery } from "../../lib/address";
+import { OF_NODES, type Refused, type Why, type WhyNot } from "../../lib/cell";
+import * as choices from "../../lib/choices";
+import { cell } from "../../lib/http";
+import { useGet } from "../../lib/load";
+import type { Server } from "../../lib/openstack";
+import { isOperator } from "../../lib/session";
+import { capital, count } from "../../lib/words";
+import { Fields } from "../../parts/fields";
+import { Facts, Section, When } from "../../parts/page";
+import { Table } from "../../parts/table";
+import { Ago } from "../../parts/values";
+
+export function Refusals({ refusals }: { refusals: Refused[] }) {
+  if (!refusals.length) return null;
+  return (
+    <ul class="concerns">
+      {refusals.map(({ reason, count: nodes, hosts }) => (
+        <li key={reason} class="warn">
+          {capital(reason)}: {count(nodes, "node")}{" "}
+          <small>
+            {hosts.join(", ")}
+            {nodes > hosts.length && ", …"}
+          </small>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+/** Whether a node could take a server now. */
+export function Judgement({ server, node }: { server: string; node: string }) {
+  const loaded = useGet<WhyNot>(cell("why-not", { server, node }), OF_NODES);
+  return (
+    <div role="status">
+      <When loaded={loaded}>
+        {({
+          judgement: {
+            against,
+            candidate,
+            better: [best],
+          },
+        }) => (
+          <ul class="concerns">
+            {against.map((reason) => (
+              <li key={reason} class="bad">
+                {capital(reason)}.
+              </li>
+            ))}
+            {!against.length && candidate && (
+              <li class="good">
+                {candidate.host} could take it now. It scores {candidate.total.toFixed(2)}
+                {best && best.total > candidate.total
+                  ? `, and ${best.host} ${best.total.toFixed(2)}.`
+                  : ", and none is better."}
+              </li>
+            )}
+          </ul>
+        )}
+      </When>
+    </div>
+  );
+}
+
+function Decision({ why }: { why: Why }) {
+  const last = why.decisions.at(-1);
+  if (!last)
+    return (
+      <p>{why.node ? `It is on ${why.node}. ` : ""}No scheduler remembers the decision: they keep recent ones only.</p>
+    );
+  const scores = (last.candidates[0]?.scores ?? []).map(({ weigher }, at) => ({
+    name: capital(weigher),
+    kind: "number wider" as const,
+    cell: (it: (typeof last.candidates)[0]) => it.scores[at]?.score.toFixed(2),
+  }));
+  return (
+    <>
+      <p>
+        {last.candidates.length
+          ? `It was placed on the best of ${count(last.weighed, "node")} that had room, `
+          : "No node could take it, "}
+        <Ago at={last.at_us} />.
+      </p>
+      {last.candidates.length > 0 && (
+        <Table
+          label="The best nodes"
+          rows={last.candidates}
+          id={(it) => it.host}
+          empty=""
+          columns={[
+            {
+              name: "Node",
+              kind: "name",
+              cell: ({ host }) =>
+                host === why.node ? (
+                  <strong>
+                    {host} <small>chosen</small>
+                  </strong>
+                ) : (
+                  host
+                ),
+            },
+            ...scores.slice(0, 3),
+            { name: "Score", kind: "number", cell: (it) => it.total.toFixed(2) },
+          ]}
+        />
+      )}
+      <Refusals refusals={last.refusals} />
+    </>
+  );
+}
+
+export function Placement({ server }: { server: Server }) {
+  const loaded = useGet<Why>(cell("why", { server: server.id }), [`server/${server.id}`]);
+  const [query, change] = useQuery();
+  const zone = server["OS-EXT-AZ:availability_zone"];
+  return (
+    <Section title="Why it is there">
+      <When loaded={loaded}>
+        {(why) => (
+          <>
+            {isOperator() ? (
+              <Decision why={why} />
+            ) : server.fault || server.status.startsWith("SHELVED") ? null : (
+              <p>It is on the best host that had room for it and all that it asks for.</p>
+            )}
+            <Facts
+              facts={[
+                ["Policy", why.decisions.at(-1)?.policy],
+                ["Zone", zone],
+                [
+                  "It takes",
+                  !isOperator() && `${count(server.flavor.vcpus, "vCPU")} and ${server.flavor.ram} MiB of a host`,
+                ],
+                ["Its host must have", why.required_traits.join(", ")],
+                ["Its host must lack", why.forbidden_traits.join(", ")],
+                [
+                  "It asks for",
+                  why.hints.length
+                    ? why.hints.map((hint) => (
+                        <div key={hint}>
+                          <bdi>{hint}</bdi>
+                        </div>
+                      ))
+                    : !isOperator() && "No group and no particular host",
+                ],
+                [
+                  "Decided",
+                  !isOperator() && why.decisions[0] && <Ago key="at" at={why.decisions.at(-1)?.at_us ?? 0} />,
+                ],
+              ]}
+            />
+          </>
+        )}
+      </When>
+      {isOperator() && (
+        <div class="question">
+          <Fields
+            values={query}
+            onChange={change}
+            fields={[{ name: "node", label: "Why not on", choices: choices.nodes, optional: "Choose a node" }]}
+          />
+        </div>
+      )}
+      {isOperator() && query.node && <Judgement server={server.id} node={query.node} />}
+    </Section>
+  );
+}

@@ -1,0 +1,154 @@
+// Things that a person has the cell do. Those with fields or a warning ask first, in a dialog.
+
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { asRefusal, type Refusal } from "../lib/http";
+import { Shared, useShared } from "../lib/shared";
+import { type Field, Fields, initially, type Values } from "./fields";
+import { tell } from "./notices";
+import { Command, Problem } from "./page";
+
+export interface Job {
+  /** On its button. */
+  label: string;
+  /** What it is done to. */
+  subject?: string;
+  fields?: Field[];
+  /** What is lost by it. */
+  warning?: string;
+  command: (values: Values) => string;
+  run: (values: Values, file?: File) => Promise<unknown>;
+  /** What is said when the cell has accepted it. */
+  done: string;
+}
+
+const open = new Shared<Job | undefined>(undefined);
+
+function begin(job: Job): void {
+  if (job.fields || job.warning) {
+    open.value = job;
+    return;
+  }
+  const failed = ({ message, advice }: Refusal) => tell(`${message} ${advice}`, true);
+  job.run({}).then(
+    () => tell(job.done),
+    (error) => failed(asRefusal(error)),
+  );
+}
+
+export function JobButton({ job, look = "" }: { job: Job; look?: "" | "primary" | "quiet" }) {
+  const title = job.fields || job.warning ? undefined : job.command({});
+  return (
+    <button type="button" class={look} title={title} onClick={() => begin(job)}>
+      {job.label}
+      {job.subject && <span class="unseen"> {job.subject}</span>}
+    </button>
+  );
+}
+
+/** Jobs behind one button. */
+export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subject: string; look?: "quiet" }) {
+  const [id, list] = [useId(), useRef<HTMLDivElement>(null)];
+  const offered = jobs.filter((job) => job !== false);
+  const place = ({ currentTarget: button }: { currentTarget: HTMLElement }) => {
+    const { right, top, bottom } = button.getBoundingClientRect();
+    const isAbove = bottom > innerHeight * 0.6;
+    Object.assign(list.current?.style ?? {}, {
+      right: `${Math.min(document.documentElement.clientWidth - right, innerWidth - 220)}px`,
+      top: isAbove ? "auto" : `${bottom + 4}px`,
+      bottom: isAbove ? `${innerHeight - top + 4}px` : "auto",
+      maxHeight: `${(isAbove ? top : innerHeight - bottom) - 12}px`,
+    });
+  };
+  const choose = (job: Job) => {
+    list.current?.hidePopover();
+    begin(job);
+  };
+  if (!offered.length) return null;
+  return (
+    <>
+      <button type="button" class={`more ${look ?? ""}`} popovertarget={id} onClick={place}>
+        {look ? <span aria-hidden="true">···</span> : "More"}
+        <span class="unseen"> actions for {subject}</span>
+      </button>
+      <div id={id} ref={list} popover="auto" class="menu">
+        {offered.map((job) => (
+          <button key={job.label} type="button" class={job.warning ? "danger" : ""} onClick={() => choose(job)}>
+            {job.label}
+          </button>
+        ))}
+      </div>
+    </>
+  );
+}
+
+/** What sends a form once at a time, and keeps why it was refused. */
+export function useSubmit(run: () => Promise<unknown>) {
+  const [state, setState] = useState<{ isBusy: boolean; error?: Refusal }>({ isBusy: false });
+  const submit = (event: Event) => {
+    event.preventDefault();
+    if (state.isBusy) return;
+    setState({ isBusy: true });
+    run().then(
+      () => setState({ isBusy: false }),
+      (error) => setState({ isBusy: false, error: asRefusal(error) }),
+    );
+  };
+  return { ...state, submit };
+}
+
+function Asking({ job }: { job: Job }) {
+  const [dialog, file] = [useRef<HTMLDialogElement>(null), useRef<File | undefined>(undefined)];
+  const [values, setValues] = useState(() => initially(job.fields ?? []));
+  useLayoutEffect(() => dialog.current?.showModal(), []);
+  const close = () => dialog.current?.close();
+  const { submit, isBusy, error } = useSubmit(() =>
+    job
+      .run(values, file.current)
+      .then(close)
+      .then(() => tell(job.done)),
+  );
+  const change = (changed: Values, chosen?: File) => {
+    file.current = chosen ?? file.current;
+    setValues((before) => ({ ...before, ...changed }));
+  };
+  const closed = () => {
+    if (open.value === job) open.value = undefined;
+  };
+  return (
+    <dialog ref={dialog} aria-labelledby="job" onClose={closed}>
+      <form onSubmit={submit}>
+        <h2 id="job">
+          {job.label}
+          {job.subject && (
+            <small>
+              <bdi>{job.subject}</bdi>
+            </small>
+          )}
+        </h2>
+        {job.warning && <p>{job.warning}</p>}
+        <Fields fields={job.fields ?? []} values={values} onChange={change} />
+        <Problem error={error} />
+        <div class="actions">
+          <button type="button" onClick={close}>
+            Cancel
+          </button>
+          <button type="submit" class={job.warning ? "primary danger" : "primary"} aria-disabled={isBusy}>
+            {isBusy ? "Working…" : job.label.replace(/^New/, "Create")}
+          </button>
+        </div>
+        <Command text={job.command(values)} />
+      </form>
+    </dialog>
+  );
+}
+
+export function JobDialog() {
+  const job = useShared(open);
+  useLayoutEffect(
+    () => () => {
+      open.value = undefined;
+    },
+    [],
+  );
+  return job ? <Asking key={job} job={job} /> : null;
+}

@@ -1,0 +1,55 @@
+// Nodes, and how full they are.
+
+import { type CellNode, OF_NODES } from "../lib/cell";
+import { cell, withQuery } from "../lib/http";
+import { useGet } from "../lib/load";
+import { gib, mib, number } from "../lib/words";
+import type { Column } from "./table";
+import { type Amount, Meter, State, share } from "./values";
+
+const CLASSES = [
+  ["VCPU", "vCPUs", number],
+  ["MEMORY_MB", "Memory", mib],
+  ["DISK_GB", "Disk", gib],
+] as const;
+
+export const useNodes = () => useGet<{ nodes: CellNode[] }>(cell("nodes"), OF_NODES);
+
+/** What these nodes have together. */
+export function amountsOf(nodes: CellNode[]): Amount[] {
+  return CLASSES.map(([kind, name, shown]) => {
+    const all = nodes.flatMap((node) => node.amounts.filter((it) => it.class === kind));
+    const sum = (part: "used" | "capacity") => all.reduce((total, it) => total + it[part], 0);
+    return { name, shown, used: sum("used"), limit: sum("capacity") };
+  });
+}
+
+/** Those that need a look first, then the fullest. */
+export function byConcern(nodes: CellNode[]): CellNode[] {
+  const concern = (node: CellNode) =>
+    (node.up ? 0 : 4) + (node.disabled ? 2 : 0) + Math.max(...amountsOf([node]).map(share));
+  const weighed = nodes.map((node) => ({ node, concern: concern(node) }));
+  return weighed.sort((one, other) => other.concern - one.concern).map(({ node }) => node);
+}
+
+function NodeState({ node }: { node: CellNode }) {
+  if (!node.up) return <State state={node.status || "unknown"} tone="bad" />;
+  return node.disabled ? (
+    <State state={node.disabled === "drained" ? "drained" : "disabled"} tone="warn" />
+  ) : (
+    <State state="up" />
+  );
+}
+
+export const NODE_COLUMNS: Column<CellNode>[] = [
+  { name: "Node", kind: "name", cell: ({ name }) => <a href={withQuery("/servers", { node: name })}>{name}</a> },
+  { name: "State", cell: (node) => <NodeState node={node} /> },
+  { name: "Servers", kind: "number", cell: (node) => number(node.servers) },
+  ...CLASSES.map(
+    ([, name], at): Column<CellNode> => ({
+      name,
+      kind: at === 2 ? "wider" : "wide",
+      cell: (node) => <Meter amount={amountsOf([node])[at] as Amount} />,
+    }),
+  ),
+];

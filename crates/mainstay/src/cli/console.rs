@@ -1,0 +1,42 @@
+//! `mainstay console login`: an address that lets one browser in as an operator.
+
+use std::time::Duration;
+
+use pki::Role;
+use proto::operator::v1::CreateLoginRequest;
+use proto::operator::v1::console_service_client::ConsoleServiceClient;
+use rpc::Peers;
+use rpc::tls::TlsPeers;
+use serde_json::json;
+use telemetry::{Cx, Ring};
+use world::os::OsHost;
+
+use super::args::{Console, ConsoleCommand, Output};
+use super::client::{call_error, process};
+use super::stdout;
+use crate::home::{self, Home};
+
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Prints the address, and nothing else where a program would read it.
+pub fn run(Console { ask, command: ConsoleCommand::Login }: &Console) -> anyhow::Result<()> {
+    let home = Home::open(&home::which(ask.home.as_deref())?)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let login = runtime.block_on(async {
+        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
+        let credentials = home.credentials(&world, Role::Operator, "admin")?;
+        let peers = TlsPeers::new(&world, home.identity(Role::Operator, "admin"), &credentials)?;
+        let target = process(&world, &home, Role::Api).await?;
+        let cx = Cx::root(&Ring::new(&world, "operator/admin"), None, world.now() + ANSWER_WAIT_MAX);
+        let told = ConsoleServiceClient::new(peers.channel(&target, &cx)).create_login(CreateLoginRequest {}).await;
+        told.map(tonic::Response::into_inner).map_err(|status| call_error(&target, status))
+    })?;
+    let text = match ask.output {
+        Output::Json => json!({ "url": login.url, "seconds": login.seconds }).to_string(),
+        Output::Table => {
+            eprintln!("Open this in a browser. It is good once, for {} seconds:", login.seconds);
+            login.url
+        }
+    };
+    stdout::write(&(text + "\n")).map(drop)
+}

@@ -1,0 +1,40 @@
+//! Operators who want to log in to the console.
+
+use std::sync::Arc;
+
+use identity::Identity;
+use identity::login::TICKET_SPAN;
+use pki::Role;
+use proto::operator::v1 as wire;
+use proto::operator::v1::console_service_server::{ConsoleService, ConsoleServiceServer};
+use tonic::{Request, Response, Status};
+
+use super::unavailable;
+
+/// Answers for the API process at `public_url`.
+pub fn service(identity: &Arc<Identity>, public_url: &str) -> ConsoleServiceServer<impl ConsoleService + use<>> {
+    ConsoleServiceServer::new(Service { identity: Arc::clone(identity), public_url: public_url.to_owned() })
+}
+
+struct Service {
+    identity: Arc<Identity>,
+    public_url: String,
+}
+
+#[async_trait::async_trait]
+impl ConsoleService for Service {
+    async fn create_login(
+        &self,
+        request: Request<wire::CreateLoginRequest>,
+    ) -> Result<Response<wire::CreateLoginResponse>, Status> {
+        let who = rpc::peer_of(&request)?;
+        // Control processes may call whatever operators may, and none has a browser.
+        if who.role != Role::Operator {
+            return Err(Status::permission_denied("only operators log in to the console"));
+        }
+        let ticket = self.identity.operator_ticket(&who.name).await.map_err(unavailable)?;
+        tracing::info!(operator = %who, "an address was made that logs an operator in to the console");
+        let (url, seconds) = (api_console::login_address(&self.public_url, &ticket), TICKET_SPAN.as_secs());
+        Ok(Response::new(wire::CreateLoginResponse { url, seconds: u32::try_from(seconds).unwrap_or(u32::MAX) }))
+    }
+}

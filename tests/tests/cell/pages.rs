@@ -1,0 +1,169 @@
+//! The console without a browser: who is let in, what each is told, and where that ends.
+
+use std::io::{BufRead, BufReader, Write};
+
+use cell_tests::{Answer, Cell, Client};
+use serde_json::{Value, json};
+
+/// What a page sends, with its cookie.
+struct Tab {
+    client: Client,
+    cookie: String,
+}
+
+impl Tab {
+    fn logged_in(cell: &Cell, login: &Value) -> Result<Tab, u16> {
+        let nobody = Tab { client: cell.anonymous(), cookie: String::new() };
+        nobody.then(login)
+    }
+
+    fn then(&self, login: &Value) -> Result<Tab, u16> {
+        let answer = self.send("POST", "/console/session", &[], login);
+        let set = answer.headers.get("set-cookie").ok_or(answer.status)?;
+        assert!(["Secure", "HttpOnly", "SameSite=Strict"].iter().all(|word| set.contains(word)), "{set}");
+        Ok(Tab { client: self.client.clone(), cookie: set.split(';').next().unwrap_or_default().to_owned() })
+    }
+
+    fn send(&self, method: &str, path: &str, more: &[(&str, &str)], body: &Value) -> Answer {
+        let headers = [&[("X-Mainstay-Console", "1"), ("Cookie", &self.cookie)], more].concat();
+        let body = (!body.is_null()).then(|| body.to_string());
+        self.client.send(method, path, &headers, body.as_deref().map(str::as_bytes)).expect("an answer")
+    }
+
+    fn get(&self, path: &str) -> Answer {
+        self.send("GET", path, &[], &Value::Null)
+    }
+
+    /// The messages of its stream, from after the first one until it ends.
+    fn listens(&self, cell: &Cell) -> impl Iterator<Item = String> + use<> {
+        let mut stream = cell.door().stream();
+        let cookie = &self.cookie;
+        let head = format!("Host: cell\r\nX-Mainstay-Console: 1\r\nCookie: {cookie}\r\nConnection: close");
+        write!(stream, "GET /console/live HTTP/1.1\r\n{head}\r\n\r\n").expect("it is open");
+        let mut lines = BufReader::new(stream).lines().map_while(Result::ok).filter(|line| line.starts_with('{'));
+        assert_eq!(lines.next().as_deref(), Some(r#"{"changed":[],"events":[],"missed":0}"#));
+        lines
+    }
+}
+
+/// A new user with `role` in a new project: its client, its tab, and the path of that assignment.
+fn tenant(cell: &Cell, name: &str, role: &str) -> (Client, Tab, String) {
+    let admin = cell.admin();
+    let project = admin.post("/identity/v3/projects", &json!({ "project": { "name": name } })).text("/project/id");
+    let user = json!({ "name": name, "password": "Secret-1", "domain_id": "default" });
+    let user = admin.post("/identity/v3/users", &json!({ "user": user })).text("/user/id");
+    let role = admin.get(&format!("/identity/v3/roles?name={role}")).text("/roles/0/id");
+    let grant = format!("/identity/v3/projects/{project}/users/{user}/roles/{role}");
+    admin.ask("PUT", &grant, None).expect("an answer").is(204);
+    let proof = json!({ "methods": ["password"], "password": { "user": { "id": user, "password": "Secret-1" } } });
+    let unscoped = Tab::logged_in(cell, &json!({ "identity": proof })).expect("a cookie");
+    let tab = unscoped.then(&json!({ "project": project })).expect("another one");
+    unscoped.get("/console/session").is(401);
+    (cell.anonymous().login(name, "Secret-1", name), tab, grant)
+}
+
+fn ticket(cell: &Cell) -> Value {
+    let address = cell.operator(&["console", "login"]);
+    json!({ "ticket": address["url"].as_str().and_then(|url| url.split_once("/#ticket=")).expect("an address").1 })
+}
+
+#[test]
+fn only_a_ticket_makes_an_operator_and_only_once() {
+    let mut cell = Cell::start(2);
+    let (used, kept) = (ticket(&cell), ticket(&cell));
+    let operator = Tab::logged_in(&cell, &used).expect("a cookie");
+    cell.kill();
+    cell.run();
+    for wrong in [used, json!({ "ticket": "" }), json!({ "ticket": "99999999999-00" })] {
+        assert_eq!(Tab::logged_in(&cell, &wrong).err(), Some(401), "{wrong}");
+    }
+    Tab::logged_in(&cell, &kept).expect("it has outlived the process");
+    cell.nodes_up(2);
+    operator.send("POST", "/console/cell/audit", &[], &Value::Null).is(200);
+    assert_eq!(operator.get("/console/cell/status").is(200).body["last_audit"]["found"], 0);
+
+    let (_, administrator, _) = tenant(&cell, "boss", "admin");
+    for question in ["status", "nodes", "operations", "operation?id=x", "trace?subject=x", "why-not?server=x"] {
+        administrator.get(&format!("/console/cell/{question}")).is(403);
+    }
+    for order in ["audit", "retry?id=x"] {
+        administrator.send("POST", &format!("/console/cell/{order}"), &[], &Value::Null).is(403);
+    }
+    operator.send("DELETE", "/console/session", &[], &Value::Null).is(204);
+    operator.get("/console/cell/status").is(401);
+    operator.get("/console/api/compute/v2.1/servers").is(401);
+}
+
+#[test]
+fn cookie_counts_from_own_pages_only_and_no_token_leaves() {
+    let cell = Cell::start(1);
+    let (client, tab, _) = tenant(&cell, "shop", "member");
+    let servers = "/console/api/compute/v2.1/servers";
+    tab.send("GET", servers, &[("Origin", &cell.url())], &Value::Null).is(200);
+    for foreign in [("Origin", "https://127.0.0.1:1"), ("Origin", "null"), ("Sec-Fetch-Site", "same-site")] {
+        tab.send("POST", servers, &[foreign], &client.server("forged")).is(403);
+    }
+    let bare =
+        |path: &str, headers: &[(&str, &str)]| cell.anonymous().send("GET", path, headers, None).expect("an answer");
+    bare(servers, &[("Cookie", &tab.cookie)]).is(403);
+    bare("/compute/v2.1/servers", &[("Cookie", &tab.cookie)]).is(401);
+    let checked = [("X-Subject-Token", client.token())];
+    let checked = tab.send("GET", "/console/api/identity/v3/auth/tokens", &checked, &Value::Null).is(200);
+    assert!(!checked.headers.contains_key("x-subject-token"));
+
+    let page = bare("/servers/any", &[("Accept", "text/html")]).is(200);
+    assert!(page.headers["content-security-policy"].starts_with("default-src 'none'; script-src 'self';"));
+    assert_eq!(bare("/", &[]).is(404).body["error"]["code"], 404, "programs get what they got");
+    let script = bare("/console/app.js", &[]).is(200);
+    bare("/console/app.js", &[("If-None-Match", &script.headers["etag"])]).is(304);
+}
+
+#[test]
+fn tenant_is_told_of_its_own_and_of_no_node() {
+    let cell = Cell::start(2);
+    let ((client, tab, grant), admin) = (tenant(&cell, "shop", "member"), cell.admin());
+    let mut told = tab.listens(&cell);
+    let theirs = admin.create("detail.json");
+    admin.reaches(&theirs, "ACTIVE");
+    let own = client.create("own");
+    let mut heard = String::new();
+    while !heard.contains("compute.instance.create.end") {
+        heard += &told.next().expect("it goes on");
+    }
+    for question in
+        [format!("why?server={own}"), format!("reach?from={own}&to={own}"), "what-if?flavor=1&count=2".into()]
+    {
+        heard += &tab.get(&format!("/console/cell/{question}")).is(200).body.to_string();
+    }
+    assert!(heard.contains(&format!("server/{own}")) && heard.contains(r#""fit":2"#), "{heard}");
+    assert!([&theirs, "detail.json", "node-"].iter().all(|secret| !heard.contains(secret)), "{heard}");
+    for other in [&theirs, "detail.json", "detail", ""] {
+        tab.get(&format!("/console/cell/why?server={other}")).is(404);
+        tab.get(&format!("/console/cell/reach?from={own}&to={other}")).is(404);
+    }
+    tab.get("/console/cell/what-if?flavor=1&count=100000").is(400);
+
+    admin.delete(&grant).is(204);
+    assert!(told.take(5).count() < 5, "the stream ends with the role");
+    tab.get("/console/session").is(401);
+}
+
+#[test]
+fn console_within_a_page_ends_with_its_login() {
+    let cell = Cell::start(1);
+    let (client, tab, _) = tenant(&cell, "shop", "member");
+    let server = client.create("it");
+    client.reaches(&server, "ACTIVE");
+    let asked = json!({ "remote_console": { "protocol": "serial", "type": "serial" } });
+    let path = format!("/console/api/compute/v2.1/servers/{server}/remote-consoles");
+    let url = tab.send("POST", &path, &[("OpenStack-API-Version", "compute 2.96")], &asked).text("/remote_console/url");
+    let url: tungstenite::http::Uri = format!("{url}&within=page").parse().expect("an address");
+    let request = tungstenite::ClientRequestBuilder::new(url).with_header("Cookie", &tab.cookie);
+    let foreign = request.clone().with_header("Origin", "https://127.0.0.1:1");
+    assert!(tungstenite::client(foreign, cell.door().stream()).is_err());
+    let (mut socket, _) = tungstenite::client(request, cell.door().stream()).expect("a console");
+    tab.send("DELETE", "/console/session", &[], &Value::Null).is(204);
+    let end = std::iter::repeat_with(|| socket.read()).take(10).find_map(Result::err);
+    let is_silence = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
+    assert!(end.is_some_and(|end| !matches!(&end, tungstenite::Error::Io(error) if is_silence(error))));
+}

@@ -1,0 +1,108 @@
+"""A running cell, as its administrator's programs and its operator's commands see it."""
+
+import http.client
+import json
+import re
+import ssl
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from chromium import until
+
+Json = Any
+PASSWORD = "Correct horse 1"
+
+
+class Api:
+    """One user's token, and one connection."""
+
+    def __init__(self, cloud: "Cloud", user: str, password: str, project: str) -> None:
+        self.cloud, self.name, self.token = cloud, user, ""
+        self.connection = cloud.connection()
+        domain = {"id": "default"}
+        proof = {"methods": ["password"], "password": {"user": {"name": user, "domain": domain, "password": password}}}
+        auth = {"identity": proof, "scope": {"project": {"name": project, "domain": domain}}}
+        token = self("POST", "/identity/v3/auth/tokens", {"auth": auth})["token"]
+        self.user, self.project = token["user"]["id"], token["project"]["id"]
+
+    def __call__(self, method: str, path: str, body: Json = None) -> Json:
+        version = "volume 3.60" if path.startswith("/volume") else "compute 2.96"
+        headers = {"X-Auth-Token": self.token, "Content-Type": "application/json", "OpenStack-API-Version": version}
+        for is_last in (False, True):
+            try:
+                self.connection.request(method, path, None if body is None else json.dumps(body), headers)
+                answer = self.connection.getresponse()
+                break
+            except OSError:
+                # One that was idle for long has been closed.
+                self.connection.close()
+                if is_last:
+                    raise
+        text = answer.read()
+        assert answer.status < 300, f"{method} {path}: {answer.status} {text!r}"
+        self.token = self.token or answer.getheader("X-Subject-Token", "")
+        return json.loads(text) if text else None
+
+    def server(self, name: str, **more: Json) -> str:
+        wanted = {"name": name, "flavorRef": "1", "imageRef": self.cloud.image, "networks": [{"uuid": self.cloud.network}]}
+        return str(self("POST", "/compute/v2.1/servers", {"server": wanted | more})["server"]["id"])
+
+    def act(self, server: str, action: Json) -> None:
+        self("POST", f"/compute/v2.1/servers/{server}/action", action)
+
+    def shown(self, server: str) -> Json:
+        return self("GET", f"/compute/v2.1/servers/{server}")["server"]
+
+    def reaches(self, server: str, status: str) -> None:
+        def is_so() -> bool:
+            shown = self.shown(server)
+            return bool(shown["status"] == status and not shown["OS-EXT-STS:task_state"])
+
+        until(f"the status {status}", is_so, 60)
+
+
+class Cloud:
+    def __init__(self, binary: str, home: Path) -> None:
+        self.binary, self.home = binary, home
+        clouds = (home / "clouds.yaml").read_text()
+        found = re.search(r"auth_url: (https://\S+:(\d+))/identity.*password: (\S+)", clouds, re.DOTALL)
+        assert found, clouds
+        self.url, self.port, self.password = found[1], int(found[2]), found[3]
+        self.admin = Api(self, "admin", self.password, "admin")
+        self.image = self.admin("GET", "/image/v2/images?name=tiny")["images"][0]["id"]
+        self.network = self.admin("GET", "/network/v2.0/networks?name=private")["networks"][0]["id"]
+
+    @contextmanager
+    def connected(self) -> Iterator[None]:
+        """Fake nodes cannot encrypt, so their networks end at each unless that is switched off."""
+        self.operator("config", "set", "network.encryption", "off")
+        yield
+        self.operator("config", "unset", "network.encryption")
+
+    def connection(self) -> http.client.HTTPSConnection:
+        trust = ssl.create_default_context(cafile=self.home / "pki/authority.crt")
+        return http.client.HTTPSConnection("127.0.0.1", self.port, context=trust, timeout=120)
+
+    def operator(self, *words: str) -> Json:
+        done = subprocess.run([self.binary, *words, "--output", "json", "--home", self.home], capture_output=True, check=False)
+        assert done.stdout, done.stderr
+        return json.loads(done.stdout)
+
+    def grant(self, user: str, project: str, role: str) -> str:
+        """The path of that assignment."""
+        found = self.admin("GET", f"/identity/v3/roles?name={role}")["roles"][0]["id"]
+        return f"/identity/v3/projects/{project}/users/{user}/roles/{found}"
+
+    def tenant(self, user: str, project: str) -> Api:
+        """A new member of a new project."""
+        made = self.admin("POST", "/identity/v3/projects", {"project": {"name": project}})["project"]["id"]
+        who = self.admin("POST", "/identity/v3/users", {"user": {"name": user, "password": PASSWORD}})["user"]["id"]
+        self.admin("PUT", self.grant(who, made, "member"))
+        return Api(self, user, PASSWORD, project)
+
+    def agent(self) -> int:
+        """The process of the agents."""
+        return int(json.loads((self.home / "run/agent-node-1.json").read_text())["pid"])

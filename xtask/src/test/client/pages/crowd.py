@@ -1,0 +1,121 @@
+"""Pages with many servers: how they look, and how long they take. `MAINSTAY_SERVERS` says how many [default: 10000]."""
+
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+from statistics import median
+
+from chromium import until
+from cloud import PASSWORD, Api, Cloud
+from looks import tour
+from person import Person
+
+SERVERS = int(os.environ.get("MAINSTAY_SERVERS", "10000"))
+AT_ONCE = 50
+ROUNDS = 9
+# Notes when the frame is painted that first has what `wanted` looks for.
+WATCH = """
+    window.when = (wanted) => {
+      window.painted = undefined;
+      const watch = new MutationObserver(() => {
+        if (!wanted()) return;
+        watch.disconnect();
+        requestAnimationFrame(() => setTimeout(() => { window.painted = performance.now() }));
+      });
+      watch.observe(document, {subtree: true, childList: true, characterData: true});
+    };
+    when(() => document.querySelector('td, .facts, .tile, .meter, body > pre'));"""
+
+
+def fill(cloud: Cloud, api: Api) -> None:
+    unlimited = {"instances": -1, "cores": -1, "ram": -1}
+    cloud.admin("PUT", f"/compute/v2.1/os-quota-sets/{api.project}", {"quota_set": unlimited})
+    cloud.admin("POST", "/compute/v2.1/flavors", {"flavor": {"name": "crumb", "id": "crumb", "vcpus": 1, "ram": 1, "disk": 0}})
+    cloud.operator("config", "set", "compute.vcpu_ratio", "1000")
+
+    def some(first: int) -> None:
+        own = Api(cloud, api.name, PASSWORD, "crowd")
+        for number in range(first, SERVERS, 4):
+            last = own.server(f"worker-{number:06}", flavorRef="crumb", networks="none")
+            if number // 4 % AT_ONCE == 0:
+                own.reaches(last, "ACTIVE")
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(some, range(4)))
+    until("the end of all builds", lambda: not cloud.operator("work", "list"), 300)
+
+
+def painted(me: Person) -> float:
+    time.sleep(0.4)
+    return float(until("the paint", lambda: me.script("return window.painted"), 60))
+
+
+def row(what: str, times: list[float], ceiling: float) -> None:
+    print(f"| {what} | {median(times):.0f} ms | {ceiling:.0f} ms | {median(times) / ceiling:.1f} |")
+
+
+def asked(api: Api, path: str) -> float:
+    def once() -> float:
+        began = time.monotonic()
+        api("GET", path)
+        return (time.monotonic() - began) * 1000
+
+    return median(once() for _ in range(ROUNDS))
+
+
+def loads(me: Person, path: str) -> list[float]:
+    times = []
+    for _ in range(ROUNDS):
+        me.driver.get(me.url + path)
+        times.append(painted(me))
+    return times
+
+
+def measure(me: Person, api: Api, who: str, paths: tuple[str, ...]) -> None:
+    bare = median(loads(me, "/compute"))
+    for path in paths:
+        row(f"{who}: load of `{path}`", loads(me, path), bare)
+    me.open("/servers")
+    times = []
+    for number in range(ROUNDS):
+        # One of the oldest: all names are looked at.
+        name = f"worker-{number:06}"
+        typed = """
+            const [field, name] = [document.getElementById('search'), arguments[0]];
+            when(() => document.querySelector('td')?.textContent === name);
+            field.value = name;
+            field.dispatchEvent(new Event('input'));
+            return performance.now();"""
+        began = me.script(typed, name)
+        times.append(painted(me) - began)
+    row(f"{who}: search for one name", times, asked(api, "/compute/v2.1/servers/detail?name=worker-000001&limit=51"))
+
+    me.searches("")
+    times = []
+    for number in range(ROUNDS):
+        time.sleep(0.5)
+        name = f"{who}-{number}"
+        me.script("const name = arguments[0]; when(() => document.querySelector('tbody tr')?.textContent.startsWith(name + 'Active'))", name)
+        server = api.server(name, flavorRef="crumb", networks="none")
+        seen = painted(me) + me.script("return performance.timeOrigin")
+        active = api.shown(server)["OS-SRV-USG:launched_at"]
+        times.append(seen - me.script("return Date.parse(arguments[0] + 'Z')", active))
+    row(f"{who}: from ACTIVE to the screen", times, asked(api, "/compute/v2.1/servers/detail?limit=51"))
+
+
+def run(cloud: Cloud, me: Person) -> None:
+    api = cloud.tenant("sam", "crowd")
+    fill(cloud, api)
+    me.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
+    me.open("/")
+    sent = me.script("return performance.getEntriesByType('navigation').concat(performance.getEntriesByType('resource'))")
+    print(f"A first visit loads {sum(it['encodedBodySize'] for it in sent):,} bytes in {len(sent)} requests.\n")
+    print(f"| with {SERVERS:,} servers | median | a bare document, or the API's answer | ratio |\n| --- | --- | --- | --- |")
+    me.logs_in("sam")
+    measure(me, api, "tenant", ("/servers", "/"))
+    tour(me, "many-tenant", ("/", "/servers", "/servers/new", "/networks", "/events", "/project"))
+    me.presses("Servers", "Next 50")
+    me.sees("First page")
+    me.logs_in_as_operator()
+    measure(me, api, "operator", ("/servers", "/", "/room"))
+    tour(me, "many-operator", ("/", "/servers", "/room"))

@@ -1,0 +1,223 @@
+"""The jobs of every day, done with the keyboard: by a tenant, and by an operator."""
+
+import json
+import os
+import signal
+import subprocess
+
+from chromium import until
+from cloud import PASSWORD, Api, Cloud
+from person import Person
+from selenium.webdriver.common.by import By
+
+KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB2n2Xq0m1o0cS0Gm8kq9mXz3n0t8m1Yb5c1pQ7e4r6T me@home\n"
+
+
+def creates(me: Person, name: str, **more: str) -> str:
+    me.presses("Servers", "New server")
+    me.fills({"Name": name, "Image": "tiny", "Size": "m1.tiny", "Network": "private"} | more)
+    me.sees("The cell has room", "quota allows it", f"-- {name}")
+    me.presses("Create server")
+    me.is_in_state("Active")
+    return me.driver.current_url.rsplit("/", 1)[1]
+
+
+def keeps_a_server(me: Person, api: Api, name: str) -> str:
+    """All that tenants and operators both do."""
+    me.presses("Project")
+    me.does("Add key", {"Name": "laptop", "Public key": KEY})
+    me.sees_row("laptop")
+    server = creates(me, name, **{"SSH key": "laptop", "User data": "#cloud-config\n# größer"})
+    assert api.shown(server)["key_name"] == "laptop"
+    me.sees("Why it is there", api.shown(server)["addresses"]["private"][0]["addr"])
+    for label, state in (("Stop", "Stopped"), ("Start", "Active")):
+        me.presses(label)
+        me.is_in_state(state)
+    me.presses("More")
+    me.does("Resize", {"New size": "m1.small"})
+    me.is_in_state("Resized")
+    me.presses("Confirm resize")
+    me.is_in_state("Active")
+    me.sees("m1.small")
+
+    me.presses("History")
+    me.sees_row("Confirm resize", "Done")
+    me.presses("Create")
+    me.sees("build on node")
+    me.presses("Log")
+    me.sees("login:")
+    me.presses("Console")
+    me.driver.switch_to.frame(until("a console", lambda: me.driver.find_elements(By.TAG_NAME, "iframe"))[0])
+    until("its connection", lambda: me.script("return document.getElementById('state')?.hidden"))
+    assert "token" not in me.script("return location.href")
+    me.driver.switch_to.active_element.send_keys("somebody")
+    me.sees("somebody")
+    me.driver.switch_to.default_content()
+
+    me.presses("Volumes")
+    me.does("New volume", {"Name": f"{name}-data", "Size in GiB": "1"})
+    for label, values, then in (
+        ("Attach", {"To the server": name}, ("In use", name)),
+        ("Grow", {"New size in GiB": "2"}, ("In use", "2 GiB")),
+        ("Detach", {}, ("Available",)),
+    ):
+        me.presses("actions for", row=f"{name}-data")
+        me.does(label, values)
+        me.sees_row(f"{name}-data", *then)
+    me.presses("actions for", row=f"{name}-data")
+    me.does("Delete")
+    me.sees_no(f"{name}-data")
+
+    file = me.pictures / "disk.img"
+    file.write_bytes(bytes(1 << 20))
+    me.presses("Images")
+    me.does("Upload image", {"Name": f"{name}-image", "File": str(file)})
+    me.sees_row(f"{name}-image", "Active", "1 MiB")
+    me.searches("IMAGE")
+    me.sees_no("tiny")
+    me.presses("actions for", row=f"{name}-image")
+    me.does("Delete")
+    me.sees("No image fits")
+    return server
+
+
+def deletes(me: Person, name: str) -> None:
+    me.presses("Servers")
+    me.searches(name.upper())
+    me.presses("actions for", row=name)
+    me.does("Delete")
+    me.sees("No server fits")
+    me.presses("Events")
+    me.sees_row("server.delete.end", name)
+
+
+def tenant(cloud: Cloud, me: Person) -> None:
+    api, other = cloud.tenant("ada", "shop"), cloud.tenant("eve", "rivals")
+    theirs = other.server("theirs")
+    me.open("/servers")
+    me.fills({"User": "ada", "Password": "wrong"})
+    me.presses("Log in")
+    me.sees("That is not accepted")
+    me.logs_in("ada")
+    me.sees("There are no servers yet")
+    assert me.script("return document.cookie") == ""
+    web = keeps_a_server(me, api, "web")
+
+    me.presses("Networks", "Security groups")
+    me.does("New security group", {"Name": "closed"})
+    creates(me, "db", **{"Security group": "closed"})
+    me.presses("Who reaches it?")
+    me.fills({"From": "web", "With": "TCP", "Port": "5432"})
+    with cloud.connected():
+        me.driver.refresh()
+        me.sees("web does not reach db")
+        me.presses("security groups")
+        lets_in(me, "closed", "5432")
+        me.sees("web reaches db")
+    me.presses("Networks")
+    me.does("New network", {"Name": "inner", "Range of addresses": " 10.9.0.0/24 "})
+    me.sees_row("inner", "10.9.0.0/24")
+
+    outside = cloud.admin("POST", "/network/v2.0/networks", {"network": {"name": "public", "router:external": True}})["network"]["id"]
+    cloud.admin("POST", "/network/v2.0/subnets", {"subnet": {"network_id": outside, "cidr": "203.0.113.0/24", "ip_version": 4}})
+    router = api("POST", "/network/v2.0/routers", {"router": {"name": "out", "external_gateway_info": {"network_id": outside}}})["router"]["id"]
+    subnet = api("GET", "/network/v2.0/subnets?name=inner")["subnets"][0]["id"]
+    api("PUT", f"/network/v2.0/routers/{router}/add_router_interface", {"subnet_id": subnet})
+    creates(me, "front", Network="inner")
+    me.presses("More")
+    me.does("Add floating IP", {"External network": "public"})
+    me.sees("203.0.113.")
+
+    me.open("/servers/new?name=many&count=20")
+    me.sees("Over the project's quota: Servers")
+    me.presses("Create 20 servers")
+    me.sees("Quota exceeded", "ask an administrator for more")
+    for path, words in ((f"/servers/{theirs}", "No such server"), ("/room", "For operators"), (f"/servers/{web}", "Why it is there")):
+        me.open(path)
+        me.sees(words)
+        assert "node-" not in me.text()
+    other.act(theirs, {"os-stop": None})
+    deletes(me, "front")
+    assert "theirs" not in me.text()
+
+    me.presses("Project")
+    me.sees("Quota and use", "member")
+    me.does("clouds.yaml with a secret", {"Name of the credential": "scripts"})
+    me.presses("Certificate")
+    until("the files", lambda: all((me.pictures / name).exists() for name in ("clouds.yaml", "mainstay.crt")))
+    listed = [os.environ["OPENSTACK"], "--os-cloud", "mainstay", "server", "list", "-f", "value", "-c", "Name"]
+    assert subprocess.run(listed, cwd=me.pictures, env={}, capture_output=True, check=True).stdout.split() == [b"db", b"web"]
+    lines = [line.strip().split(": ", 1) for line in (me.pictures / "clouds.yaml").read_text().splitlines() if '"' in line]
+    secrets = {name: json.loads(value) for name, value in lines}
+    me.presses("Log out", "Use an application credential")
+    me.fills({"Credential's id": secrets["application_credential_id"], "Secret": secrets["application_credential_secret"] + "\n"})
+    me.sees("Quota and use")
+    me.presses("Log out")
+
+    cloud.admin("PUT", cloud.grant(api.user, other.project, "reader"))
+    me.logs_in("ada", PASSWORD)
+    me.chooses(until("the projects", lambda: me.driver.find_elements(By.CSS_SELECTOR, ".who select"))[0], "rivals")
+    me.sees_row("theirs", "Stopped")
+    me.sees_no("New server")
+    cloud.admin("DELETE", cloud.grant(api.user, other.project, "reader"))
+    me.sees("Your login has ended")
+
+
+def lets_in(me: Person, group: str, port: str) -> None:
+    me.presses(f"Let in {group}")
+    me.fills({"Port": port})
+    me.presses("Let in")
+    me.sees_row(f"TCP {port}", "0.0.0.0/0")
+
+
+def operator(cloud: Cloud, me: Person) -> None:
+    address = me.logs_in_as_operator()
+    assert "ticket" not in me.driver.current_url
+    me.presses("Audit now")
+    me.sees("Clean")
+    server = keeps_a_server(me, cloud.admin, "tool")
+    me.open(f"/servers/{server}")
+    first = cloud.admin.shown(server)["OS-EXT-SRV-ATTR:host"]
+    second = "node-2" if first == "node-1" else "node-1"
+    me.fills({"Why not on": second})
+    me.sees(f"{second} could take it now")
+    me.presses("More")
+    me.does("Move live", {"To": second})
+    me.sees(f"Node\n{second}")
+    me.presses("History", "Create", "Through all processes")
+    me.sees("agent/", "control/")
+
+    cloud.operator("node", "drain", first)
+    me.presses("Room")
+    me.sees_row(first, "Drained")
+    me.fills({"How many": "50", "Size": "m1.tiny"})
+    me.sees("Yes. 50 servers would fit")
+    me.fills({"Where": "Each on its own node", "Server": "tool", "Node": first})
+    me.sees("No. Only 4 would fit", "isabled")
+    cloud.operator("node", "undrain", first)
+    me.sees("No. Only 5 would fit", f"{first} could take it now")
+
+    os.kill(cloud.agent(), signal.SIGSTOP)
+    try:
+        cloud.admin.act(server, {"os-stop": None})
+        me.presses("Now")
+        me.sees_row("tool", "Running")
+        until("the trouble", lambda: "All is as it should be" not in me.text(), 60)
+        me.presses("Operations")
+        me.presses("", row="tool")
+        me.sees("Journal")
+        me.presses("Retry")
+        me.sees("It is being tried again")
+        me.picture("operation")
+    finally:
+        os.kill(cloud.agent(), signal.SIGCONT)
+    me.sees("This operation is over")
+    deletes(me, "tool")
+
+    me.presses("Log out")
+    me.sees("Log in")
+    me.driver.get(address)
+    me.sees("used already")
+    me.logs_in("admin", cloud.password)
+    me.open("/operations")
+    me.sees("For operators")
