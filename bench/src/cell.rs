@@ -239,6 +239,21 @@ impl Cell {
         Ok(())
     }
 
+    /// `kill -9` of its agents alone; returns when others have taken their place and attend.
+    pub async fn restart_agents(&mut self) -> anyhow::Result<()> {
+        let (before, begun) = (self.agents_noted(), Instant::now());
+        for pid in &before {
+            signal(*pid, Signal::KILL);
+        }
+        while self.agents_noted().iter().filter(|pid| !before.contains(pid)).count() < before.len() {
+            if begun.elapsed() > NODES_WITHIN {
+                bail!("the agents are not started again: {}", self.log_end());
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        self.nodes_up().await
+    }
+
     fn kill_now(&mut self) {
         if self.dev.is_some() {
             self.agents = self.agents_noted();

@@ -20,6 +20,7 @@ mod placement;
 mod ports;
 mod reads;
 mod real_server;
+mod restarts;
 pub mod rpc;
 mod scheduler;
 mod store;

@@ -31,13 +31,18 @@ impl Server {
         body["server"]["flavorRef"] = json!(admin.flavor(flavor).await?);
         body["server"]["availability_zone"] = json!(format!("nova:{host}"));
         body["server"]["user_data"] = json!(base64::engine::general_purpose::STANDARD.encode(script));
-        let mut connection = admin.connect().await?;
-        connection.speak("openstack-api-version", http::HeaderValue::from_static("compute 2.67"));
-        let mut server = Server { connection, id: String::new() };
+        let mut server = Server::connected(admin).await?;
         server.id = text(&server.ask(Method::POST, "/compute/v2.1/servers", &body).await?, "/server/id")?;
         let path = format!("/compute/v2.1/servers/{}", server.id);
         server.becomes(&path, "/server/status", "ACTIVE").await?;
         Ok(server)
+    }
+
+    /// None yet: it is the one whose id it is given.
+    pub(super) async fn connected(admin: &mut Admin) -> anyhow::Result<Server> {
+        let mut connection = admin.connect().await?;
+        connection.speak("openstack-api-version", http::HeaderValue::from_static("compute 2.67"));
+        Ok(Server { connection, id: String::new() })
     }
 
     /// Its system and its disk of configuration, on `host` of this cell.

@@ -128,6 +128,11 @@ impl Coordinator {
         self.active.lock().get(&work).map(|active| active.attempt.clone())
     }
 
+    /// The names of the steps of an operation, if this release knows its workflow.
+    pub fn step_names(&self, work: &Work) -> Vec<&'static str> {
+        self.workflow(work).map(Workflow::step_names).unwrap_or_default()
+    }
+
     /// Retries a stuck operation at once.
     pub fn retry(&self, work: WorkId) {
         if let Some(active) = self.active.lock().get(&work) {

@@ -43,6 +43,13 @@ fn another_coordinator_finishes_after_a_kill() {
         all if all.iter().filter(|work| journal(&cell, work) > 0).count() == SERVERS => Ok(all),
         all => Err(format!("{all:?}")),
     });
+    until("the step of each is shown, whichever coordinator has it", WITHIN, || match works(&cell)? {
+        all if all.iter().all(|work| work["step"] == "build on node") => Ok(()),
+        all => Err(format!("{all:?}")),
+    });
+    for server in &servers {
+        cell.operator(&["work", "retry", server]);
+    }
     let (killed, other) = if owned_by(&begun, "one").len() * 2 > SERVERS { ("one", "two") } else { ("two", "one") };
     let lost = owned_by(&begun, killed).len();
     assert!(lost > 0, "{begun:?}");

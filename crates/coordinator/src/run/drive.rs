@@ -180,6 +180,10 @@ impl Drive<'_> {
             Some((step, _)) => Next::Run(step + 1),
             None => self.progress.next(),
         };
+        if let (Next::Run(step) | Next::Undo(step), 0) = (&next, self.failures) {
+            let (step, undoing) = (self.workflow.steps.name(*step), self.progress.undoing());
+            self.coordinator.tell(self.work.id, Attempt { step, undoing, ..Attempt::default() });
+        }
         match next {
             Next::Run(step) if self.shall_abort(step) => {
                 let reason = self.work.abort.clone().unwrap_or_default();

@@ -83,7 +83,7 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
         }
         Question::Works => {
             let wire::ListWorkResponse { works, as_of_us } =
-                client.list_work(wire::ListWorkRequest {}).await.map_err(failed)?.into_inner();
+                client.list_work(wire::ListWorkRequest::default()).await.map_err(failed)?.into_inner();
             (
                 table::as_of(as_of_us, world.wall()) + &table::works(&works, colours),
                 Value::Array(works.iter().map(work_json).collect()),
@@ -97,7 +97,7 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
             // It may be named by its server.
             let shown = client.show_work(wire::ShowWorkRequest { id: wanted }).await.map_err(failed)?.into_inner();
             let id = shown.work.unwrap_or_default().id;
-            client.retry_work(wire::RetryWorkRequest { id: id.clone() }).await.map_err(failed)?;
+            client.retry_work(wire::RetryWorkRequest { id: id.clone(), own: false }).await.map_err(failed)?;
             (format!("retrying operation {id}\n"), json!({ "id": id }))
         }
         Question::Nodes => {

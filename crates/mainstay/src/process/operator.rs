@@ -140,8 +140,16 @@ impl OperatorService for Operator {
         Ok(Response::new(status::of(&self.0).await))
     }
 
-    async fn list_work(&self, _: Request<wire::ListWorkRequest>) -> Result<Response<wire::ListWorkResponse>, Status> {
-        let (works, stale) = self.0.view.read_or_peek(|reader| operations::all(&self.0, reader)).await;
+    async fn list_work(
+        &self,
+        request: Request<wire::ListWorkRequest>,
+    ) -> Result<Response<wire::ListWorkResponse>, Status> {
+        let (mut works, stale) = self.0.view.read_or_peek(|reader| operations::all(&self.0, reader)).await;
+        if request.into_inner().own {
+            works.retain(|work| work.owner == self.0.own.name);
+        } else {
+            operations::ask_owners(&self.0, &mut works).await;
+        }
         Ok(Response::new(wire::ListWorkResponse { works, as_of_us: status::as_of_us(stale.as_ref()) }))
     }
 
@@ -151,15 +159,21 @@ impl OperatorService for Operator {
     ) -> Result<Response<wire::ShowWorkResponse>, Status> {
         let wanted = request.into_inner().id;
         let shown = self.0.view.read(|reader| operations::show(&self.0, reader, &wanted)).await.map_err(unavailable)?;
-        shown.map(Response::new)
+        let mut shown = shown?;
+        operations::ask_owners(&self.0, shown.work.as_mut_slice()).await;
+        Ok(Response::new(shown))
     }
 
     async fn retry_work(
         &self,
         request: Request<wire::RetryWorkRequest>,
     ) -> Result<Response<wire::RetryWorkResponse>, Status> {
-        let wanted = request.into_inner().id;
+        let wire::RetryWorkRequest { id: wanted, own } = request.into_inner();
         let work = self.0.view.read(|reader| operations::find(reader, &wanted)).await.map_err(unavailable)??;
+        if let Some(mut owner) = operations::other_owner(&self.0, &work.owner).filter(|_| !own) {
+            let told = owner.retry_work(wire::RetryWorkRequest { id: work.id.to_string(), own: true }).await?;
+            return Ok(Response::new(told.into_inner()));
+        }
         if let Some(coordinator) = self.0.coordinator.get() {
             coordinator.retry(work.id);
         }

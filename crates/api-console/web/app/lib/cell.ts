@@ -49,6 +49,7 @@ export interface JournalLine {
   number: number;
   event: string;
   step: number;
+  step_name: string;
   at_us: number;
   reason: string;
 }

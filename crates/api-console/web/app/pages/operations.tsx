@@ -151,7 +151,7 @@ export function OperationPage({ id }: { id: string }) {
                 id={(line) => `${line.number}`}
                 empty="No step has ended yet."
                 columns={[
-                  { name: "Step", kind: "number", cell: (line) => line.step + 1 },
+                  { name: "Step", kind: "name", cell: (line) => line.step_name || line.step },
                   {
                     name: "What happened",
                     kind: "text",

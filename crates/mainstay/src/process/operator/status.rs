@@ -1,6 +1,6 @@
 //! How the cell is: what its store holds, and what each of its processes says of itself.
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use futures_util::{StreamExt, stream};
 use names::Listing;
 use pki::Role;
@@ -22,7 +22,7 @@ pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
         let nodes = reader.range(placement::Node::all()).count();
         (reader.revision().as_u64(), servers, nodes, operations::all(inner, reader))
     });
-    let ((revision, servers, node_count, works), stale) = counted.await;
+    let ((revision, servers, node_count, mut works), stale) = counted.await;
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let listed = inner.directory.all();
     let asked = listed.into_iter().map(|listing| async move {
@@ -34,7 +34,8 @@ pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
         process(inner, &listing, answer)
     });
     let asked = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE_MAX).collect();
-    let (mut processes, room): (Vec<wire::Process>, _) = join(asked, room(inner)).await;
+    let (mut processes, room, ()): (Vec<wire::Process>, _, _) =
+        join3(asked, room(inner), operations::ask_owners(inner, &mut works)).await;
     let own = inner.own.to_string();
     processes.sort_by_key(|process| (process.identity != own, process.identity.clone()));
     let agents = inner.directory.of(Role::Agent);

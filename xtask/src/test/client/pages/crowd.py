@@ -31,7 +31,6 @@ def fill(cloud: Cloud, api: Api) -> None:
     unlimited = {"instances": -1, "cores": -1, "ram": -1}
     cloud.admin("PUT", f"/compute/v2.1/os-quota-sets/{api.project}", {"quota_set": unlimited})
     cloud.admin("POST", "/compute/v2.1/flavors", {"flavor": {"name": "crumb", "id": "crumb", "vcpus": 1, "ram": 1, "disk": 0}})
-    cloud.operator("config", "set", "compute.vcpu_ratio", "1000")
 
     def some(first: int) -> None:
         own = Api(cloud, api.name, PASSWORD, "crowd")

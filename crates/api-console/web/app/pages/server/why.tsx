@@ -123,8 +123,8 @@ export function Placement({ server }: { server: Server }) {
           <>
             {isOperator() ? (
               <Decision why={why} />
-            ) : server.fault || server.status.startsWith("SHELVED") ? null : (
-              <p>It is on the best host that had room for it and all that it asks for.</p>
+            ) : server.fault || !why.decisions.length ? null : (
+              <p>The scheduler chose among the hosts that had room for it, and all that it asks for.</p>
             )}
             <Facts
               facts={[
