@@ -73,6 +73,7 @@ fn make(program: &Path, out: &Path, version: &str, quick: bool) -> anyhow::Resul
     for (from, to) in [
         ("packaging/systemd", "usr/lib/systemd/system"),
         ("docs", "usr/share/doc/mainstay"),
+        ("docs/pictures", "usr/share/doc/mainstay/pictures"),
         ("docs/reference", "usr/share/doc/mainstay/reference"),
     ] {
         for file in files(&source(from))? {

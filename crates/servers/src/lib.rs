@@ -105,6 +105,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(reports::BY_STALL, Server::TABLE, stall),
         Index::new(needs::BY_TRAIT, Server::TABLE, traits),
         Index::new(list::BY_AGE, Server::TABLE, list::terms),
+        Index::new(list::BY_STATUS, Server::TABLE, list::status_terms),
         Index::new(BY_NODE, Server::TABLE, node),
         nodes::BY_ID,
         Index::new(BY_GROUP, Server::TABLE, group),

@@ -2,7 +2,8 @@
 //!
 //! One index holds them in that order, for each project and for all, with their names. So a page costs the decoding of what
 //! is on it, however many servers there are, and looking for a name decodes only the servers that have it. Deleted servers have
-//! an index of their own in the same order, and the two are read side by side where both are asked for.
+//! an index of their own in the same order, and the two are read side by side where both are asked for. A third one has those that are not
+//! simply active, by their status: the few that have failed are found without reading the many that have not.
 
 use bytes::Bytes;
 use store::{DecodeError, Key, Reader, Record};
@@ -13,6 +14,9 @@ use crate::server::{Server, ServerId};
 
 pub(crate) const BY_AGE: &str = "server by age";
 pub(crate) const DELETED_BY_AGE: &str = "deleted server by age";
+pub(crate) const BY_STATUS: &str = "server by status";
+/// The status that [`BY_STATUS`] leaves out.
+const USUAL: &str = "ACTIVE";
 /// Stands for all projects in indexes. No project has this id, and all of theirs come behind it.
 pub const ALL: &str = "*";
 
@@ -20,6 +24,12 @@ pub const ALL: &str = "*";
 pub(crate) fn terms(_: &Key, bytes: &Bytes) -> Vec<String> {
     let Ok(server) = Server::decode(bytes) else { return Vec::new() };
     vec![term(server.project.as_str(), &server), term(ALL, &server)]
+}
+
+/// The terms of [`BY_STATUS`]: the same, with the status before the project.
+pub(crate) fn status_terms(_: &Key, bytes: &Bytes) -> Vec<String> {
+    let Some(server) = Server::decode(bytes).ok().filter(|server| server.status() != USUAL) else { return Vec::new() };
+    [server.project.as_str(), ALL].map(|whose| term(&format!("{}:{whose}", server.status()), &server)).into()
 }
 
 /// The terms of [`DELETED_BY_AGE`]: the same, and the time of the deletion behind something that is in no name.
@@ -112,13 +122,25 @@ pub fn newest_first<'r>(
     in_order(reader, Which::Present, whose, after, Wall::from_micros(0), move |listed| wanted(listed.name))
 }
 
+/// The same of those with `status`; nothing if they are better looked for among all.
+pub fn with_status<'r>(
+    reader: &'r Reader<'_>,
+    (status, project): (&str, Option<&str>),
+    after: Option<&Server>,
+    wanted: impl Fn(&Listed<'r>) -> bool + 'r,
+) -> Option<impl Iterator<Item = Result<Server, DecodeError>> + 'r> {
+    let whose = (status != USUAL).then(|| format!("{status}:{}", project.unwrap_or(ALL)))?;
+    let all = listed::<Server>(reader, BY_STATUS, Whose::Project(&whose), after).filter(wanted);
+    Some(all.filter_map(|listed| reader.entry(listed.key)).map(|entry| Ok(Server::decode_entry(entry)?.0)))
+}
+
 /// What an index over the table of `R` says, from the server `after` on.
 fn listed<'r, R: Record>(
     reader: &'r Reader<'_>,
     index: &'static str,
     whose: Whose<'_>,
     after: Option<&Server>,
-) -> impl Iterator<Item = Listed<'r>> + 'r {
+) -> impl Iterator<Item = Listed<'r>> + use<'r, R> {
     let project = match whose {
         Whose::Project(project) => project,
         Whose::All => ALL,

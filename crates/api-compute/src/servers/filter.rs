@@ -194,6 +194,25 @@ impl Wish {
         hosts.iter().map(|host| Some(host.as_str()).filter(|host| !host.is_empty())).collect()
     }
 
+    /// The status, if servers of exactly one are meant.
+    pub(super) fn status(&self) -> Option<&str> {
+        self.filters.iter().find_map(|filter| match filter {
+            Filter::Status(wanted) if wanted.len() == 1 => wanted.first().map(String::as_str),
+            Filter::Status(_)
+            | Filter::Name(_)
+            | Filter::Description(_)
+            | Filter::Address(..)
+            | Filter::Is(..)
+            | Filter::Since(_)
+            | Filter::Before(_)
+            | Filter::At(..)
+            | Filter::DiskConfig(_)
+            | Filter::Locked(_)
+            | Filter::Tags(..)
+            | Filter::ConfigDrive(_) => None,
+        })
+    }
+
     /// Whether a server of which no more is known can be meant.
     pub(super) fn admits(&self, listed: &Listed<'_>) -> bool {
         !self.filters.iter().any(|filter| match filter {

@@ -100,12 +100,17 @@ fn newest_first<'r>(
     wish: &'r Wish,
     after: Option<&Server>,
     now: Wall,
-) -> impl Iterator<Item = Result<Server, DecodeError>> + 'r {
+) -> Box<dyn Iterator<Item = Result<Server, DecodeError>> + 'r> {
+    if let Some(status) = wish.status().filter(|_| wish.which == Which::Present)
+        && let Some(few) = list::with_status(reader, (status, wish.project.as_deref()), after, |it| wish.admits(it))
+    {
+        return Box::new(few);
+    }
     let whose = wish.project.as_deref().map_or(Whose::All, Whose::Project);
-    list::in_order(reader, wish.which, whose, after, now, |listed| wish.admits(listed))
+    Box::new(list::in_order(reader, wish.which, whose, after, now, |listed| wish.admits(listed)))
 }
 
-/// In the order in which they are kept: only the servers of the page are read, and those that a filter other than `name`
+/// In the order in which they are kept: only the servers of the page are read, and those that a filter other than `name` and `status`
 /// leaves out.
 fn next_page(reader: &Reader<'_>, wish: &Wish, page: &Page, now: Wall) -> Result<Paged<Server>, Fault> {
     let limit = page.limit(PAGE_ENTRIES_MAX)?;

@@ -1,6 +1,6 @@
 // What a part of a page shows: asked for at once, and again whenever the stream says that it may have changed.
 
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { asRefusal, get, pause, type Refusal } from "./http";
 import { changes, EVERYTHING } from "./live";
 
@@ -8,6 +8,7 @@ import { changes, EVERYTHING } from "./live";
 const RESTS = 2;
 const REST_MS_MAX = 5000;
 const AFTER_FAILURE_MS = 3000;
+const UNSTORED_MS = 3000;
 
 export interface Loaded<T> {
   /** While another question is under way, the answer to the one before. */
@@ -70,3 +71,11 @@ export function useAnswer<T>(key: string | undefined, topics: string[], ask: () 
 /** What a `GET` of `path` answers. */
 export const useGet = <T>(path: string | undefined, topics: string[]) =>
   useAnswer(path, topics, () => get<T>(path ?? ""));
+
+/** Failed attempts and the health of processes are not in the store, so no stream tells of them. They are asked for while some are shown. */
+export function useUnstored(loaded: Loaded<unknown>, isShown: boolean): void {
+  useEffect(() => {
+    const timer = isShown ? setInterval(() => document.hidden || loaded.reload(), UNSTORED_MS) : undefined;
+    return () => clearInterval(timer);
+  }, [isShown]);
+}

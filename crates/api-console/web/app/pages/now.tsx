@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { OF_NODES, OF_OPERATIONS, type Status } from "../lib/cell";
 import { cell, compute, post } from "../lib/http";
-import { type Loaded, useGet } from "../lib/load";
+import { type Loaded, useGet, useUnstored } from "../lib/load";
 import type { Server } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
 import { capital, count, number } from "../lib/words";
@@ -146,8 +146,9 @@ function OfCell() {
   const [nodes, operations, failed] = [useNodes(), useOperations(), useServersIn("ERROR")];
   const failing = operations.value?.works.filter((it) => it.failures).length ?? 0;
   const { troubles = [], last_audit: audit } = status.value ?? {};
+  useUnstored(status, troubles.length > 0);
   const concerns = [
-    ...troubles.slice(0, 2 * FEW).map((text): Concern => [text, "bad", <Sentence key={text} text={capital(text)} />]),
+    ...troubles.slice(0, 2 * FEW).map((text): Concern => [text, "bad", <Sentence key={text} text={text} />]),
     ...(troubles.length > 2 * FEW
       ? [
           [

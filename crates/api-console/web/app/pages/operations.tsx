@@ -1,29 +1,18 @@
 // Operations in flight, and one with its journal.
 
-import { useEffect } from "preact/hooks";
 import { useQuery } from "../lib/address";
 import { type JournalLine, OF_OPERATIONS, type Operation } from "../lib/cell";
 import { cell, post } from "../lib/http";
-import { type Loaded, useGet } from "../lib/load";
+import { useGet, useUnstored } from "../lib/load";
 import { capital, count, isId, span } from "../lib/words";
 import { type Job, JobButton } from "../parts/jobs";
 import { Facts, Page, Section, When } from "../parts/page";
 import { type Column, finds, PagedHere, Search, Table } from "../parts/table";
 import { Ago, Name, State } from "../parts/values";
 
-/** A failed attempt writes nothing to the store, so no stream tells of it. It is asked for, while an operation is shown. */
-const ATTEMPTS_MS = 3000;
-
-function useAttempts(loaded: Loaded<unknown>, isUnderWay: boolean): void {
-  useEffect(() => {
-    const timer = isUnderWay ? setInterval(() => document.hidden || loaded.reload(), ATTEMPTS_MS) : undefined;
-    return () => clearInterval(timer);
-  }, [isUnderWay]);
-}
-
 export function useOperations() {
   const loaded = useGet<{ works: Operation[] }>(cell("operations"), OF_OPERATIONS);
-  useAttempts(loaded, Boolean(loaded.value?.works.length));
+  useUnstored(loaded, Boolean(loaded.value?.works.length));
   return loaded;
 }
 
@@ -97,7 +86,7 @@ export function Operations() {
 export function OperationPage({ id }: { id: string }) {
   const loaded = useGet<{ work: Operation; journal: JournalLine[] }>(cell("operation", { id }), OF_OPERATIONS);
   const work = loaded.value?.work;
-  useAttempts(loaded, Boolean(work));
+  useUnstored(loaded, Boolean(work));
   const frame = { within: ["Operations", "/operations"] as [string, string], command: `mainstay work show ${id}` };
   if (loaded.error?.status === 422) {
     return (

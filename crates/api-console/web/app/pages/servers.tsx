@@ -26,7 +26,7 @@ export const serverColumns = (): (Column<Server> | false)[] => [
     ),
   },
   { name: "State", cell: (server) => <ServerState server={server} /> },
-  { name: "Address", kind: "wide", cell: (server) => <code>{addressesOf(server)[0]?.address}</code> },
+  { name: "Address", kind: "wide", cell: (server) => <code>{addressesOf(server)[0]?.address ?? "–"}</code> },
   { name: "Size", kind: "wider", cell: (server) => <bdi>{server.flavor.original_name}</bdi> },
   isOperator() && { name: "Node", kind: "wide", cell: (server) => server["OS-EXT-SRV-ATTR:host"] },
   isOperator() && { name: "Project", kind: "wider", cell: (server) => <Name kind="project" id={server.tenant_id} /> },

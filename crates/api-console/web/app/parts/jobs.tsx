@@ -48,9 +48,12 @@ export function JobButton({ job, look = "" }: { job: Job; look?: "" | "primary" 
 /** Jobs behind one button. */
 export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subject: string; look?: "quiet" }) {
   const [id, list] = [useId(), useRef<HTMLDivElement>(null)];
+  // A list has fifty of these, and few are ever opened.
+  const [wasOpened, setOpened] = useState(false);
   const offered = jobs.filter((job) => job !== false);
   const place = ({ currentTarget: button }: { currentTarget: HTMLElement }) => {
     const { right, top, bottom } = button.getBoundingClientRect();
+    setOpened(true);
     const isAbove = bottom > innerHeight * 0.6;
     Object.assign(list.current?.style ?? {}, {
       right: `${Math.min(document.documentElement.clientWidth - right, innerWidth - 220)}px`,
@@ -71,11 +74,12 @@ export function JobMenu({ jobs, subject, look }: { jobs: (Job | false)[]; subjec
         <span class="unseen"> actions for {subject}</span>
       </button>
       <div id={id} ref={list} popover="auto" class="menu">
-        {offered.map((job) => (
-          <button key={job.label} type="button" class={job.warning ? "danger" : ""} onClick={() => choose(job)}>
-            {job.label}
-          </button>
-        ))}
+        {wasOpened &&
+          offered.map((job) => (
+            <button key={job.label} type="button" class={job.warning ? "danger" : ""} onClick={() => choose(job)}>
+              {job.label}
+            </button>
+          ))}
       </div>
     </>
   );

@@ -6,9 +6,10 @@ import threading
 import time
 from contextlib import suppress
 
-from chromium import until
 from cloud import Cloud
 from person import Person
+
+from chromium import until
 
 ASKED = "return performance.getEntriesByType('resource').length"
 
@@ -83,6 +84,9 @@ def run(cloud: Cloud, me: Person) -> None:
     assert not me.script("return document.querySelector('.note.bad')"), "the outage was seen"
 
     me.presses("renamed", "Start", "Console")
-    until("a console", lambda: me.script("return document.querySelector('iframe')?.contentDocument.getElementById('state')?.hidden"))
+    until(
+        "a console",
+        lambda: me.script("return document.querySelector('iframe')?.contentDocument.getElementById('state')?.hidden"),
+    )
     cloud.admin("PATCH", f"/identity/v3/users/{api.user}", {"user": {"enabled": False}})
     me.sees("Your login has ended")

@@ -47,7 +47,12 @@ class Api:
         return json.loads(text) if text else None
 
     def server(self, name: str, **more: Json) -> str:
-        wanted = {"name": name, "flavorRef": "1", "imageRef": self.cloud.image, "networks": [{"uuid": self.cloud.network}]}
+        wanted = {
+            "name": name,
+            "flavorRef": "1",
+            "imageRef": self.cloud.image,
+            "networks": [{"uuid": self.cloud.network}],
+        }
         return str(self("POST", "/compute/v2.1/servers", {"server": wanted | more})["server"]["id"])
 
     def act(self, server: str, action: Json) -> None:
@@ -87,7 +92,9 @@ class Cloud:
         return http.client.HTTPSConnection("127.0.0.1", self.port, context=trust, timeout=120)
 
     def operator(self, *words: str) -> Json:
-        done = subprocess.run([self.binary, *words, "--output", "json", "--home", self.home], capture_output=True, check=False)
+        done = subprocess.run(
+            [self.binary, *words, "--output", "json", "--home", self.home], capture_output=True, check=False
+        )
         assert done.stdout, done.stderr
         return json.loads(done.stdout)
 

@@ -5,10 +5,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from statistics import median
 
-from chromium import until
 from cloud import PASSWORD, Api, Cloud
 from looks import tour
 from person import Person
+
+from chromium import until
 
 SERVERS = int(os.environ.get("MAINSTAY_SERVERS", "10000"))
 AT_ONCE = 50
@@ -30,7 +31,9 @@ WATCH = """
 def fill(cloud: Cloud, api: Api) -> None:
     unlimited = {"instances": -1, "cores": -1, "ram": -1}
     cloud.admin("PUT", f"/compute/v2.1/os-quota-sets/{api.project}", {"quota_set": unlimited})
-    cloud.admin("POST", "/compute/v2.1/flavors", {"flavor": {"name": "crumb", "id": "crumb", "vcpus": 1, "ram": 1, "disk": 0}})
+    cloud.admin(
+        "POST", "/compute/v2.1/flavors", {"flavor": {"name": "crumb", "id": "crumb", "vcpus": 1, "ram": 1, "disk": 0}}
+    )
 
     def some(first: int) -> None:
         own = Api(cloud, api.name, PASSWORD, "crowd")
@@ -94,7 +97,10 @@ def measure(me: Person, api: Api, who: str, paths: tuple[str, ...]) -> None:
     for number in range(ROUNDS):
         time.sleep(0.5)
         name = f"{who}-{number}"
-        me.script("const name = arguments[0]; when(() => document.querySelector('tbody tr')?.textContent.startsWith(name + 'Active'))", name)
+        me.script(
+            "const name = arguments[0]; when(() => document.querySelector('tbody tr')?.textContent.startsWith(name + 'Active'))",
+            name,
+        )
         server = api.server(name, flavorRef="crumb", networks="none")
         seen = painted(me) + me.script("return performance.timeOrigin")
         active = api.shown(server)["OS-SRV-USG:launched_at"]
@@ -107,9 +113,13 @@ def run(cloud: Cloud, me: Person) -> None:
     fill(cloud, api)
     me.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
     me.open("/")
-    sent = me.script("return performance.getEntriesByType('navigation').concat(performance.getEntriesByType('resource'))")
+    sent = me.script(
+        "return performance.getEntriesByType('navigation').concat(performance.getEntriesByType('resource'))"
+    )
     print(f"A first visit loads {sum(it['encodedBodySize'] for it in sent):,} bytes in {len(sent)} requests.\n")
-    print(f"| with {SERVERS:,} servers | median | a bare document, or the API's answer | ratio |\n| --- | --- | --- | --- |")
+    print(
+        f"| with {SERVERS:,} servers | median | a bare document, or the API's answer | ratio |\n| --- | --- | --- | --- |"
+    )
     me.logs_in("sam")
     measure(me, api, "tenant", ("/servers", "/"))
     tour(me, "many-tenant", ("/", "/servers", "/servers/new", "/networks", "/events", "/project"))

@@ -5,10 +5,11 @@ import os
 import signal
 import subprocess
 
-from chromium import until
 from cloud import PASSWORD, Api, Cloud
 from person import Person
 from selenium.webdriver.common.by import By
+
+from chromium import until
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB2n2Xq0m1o0cS0Gm8kq9mXz3n0t8m1Yb5c1pQ7e4r6T me@home\n"
 
@@ -47,12 +48,7 @@ def keeps_a_server(me: Person, api: Api, name: str) -> str:
     me.presses("Log")
     me.sees("login:")
     me.presses("Console")
-    me.driver.switch_to.frame(until("a console", lambda: me.driver.find_elements(By.TAG_NAME, "iframe"))[0])
-    until("its connection", lambda: me.script("return document.getElementById('state')?.hidden"))
-    assert "token" not in me.script("return location.href")
-    me.driver.switch_to.active_element.send_keys("somebody")
-    me.sees("somebody")
-    me.driver.switch_to.default_content()
+    me.types_into_the_server("somebody")
 
     me.presses("Volumes")
     me.does("New volume", {"Name": f"{name}-data", "Size in GiB": "1"})
@@ -118,9 +114,15 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.does("New network", {"Name": "inner", "Range of addresses": " 10.9.0.0/24 "})
     me.sees_row("inner", "10.9.0.0/24")
 
-    outside = cloud.admin("POST", "/network/v2.0/networks", {"network": {"name": "public", "router:external": True}})["network"]["id"]
-    cloud.admin("POST", "/network/v2.0/subnets", {"subnet": {"network_id": outside, "cidr": "203.0.113.0/24", "ip_version": 4}})
-    router = api("POST", "/network/v2.0/routers", {"router": {"name": "out", "external_gateway_info": {"network_id": outside}}})["router"]["id"]
+    outside = cloud.admin("POST", "/network/v2.0/networks", {"network": {"name": "public", "router:external": True}})[
+        "network"
+    ]["id"]
+    cloud.admin(
+        "POST", "/network/v2.0/subnets", {"subnet": {"network_id": outside, "cidr": "203.0.113.0/24", "ip_version": 4}}
+    )
+    router = api(
+        "POST", "/network/v2.0/routers", {"router": {"name": "out", "external_gateway_info": {"network_id": outside}}}
+    )["router"]["id"]
     subnet = api("GET", "/network/v2.0/subnets?name=inner")["subnets"][0]["id"]
     api("PUT", f"/network/v2.0/routers/{router}/add_router_interface", {"subnet_id": subnet})
     creates(me, "front", Network="inner")
@@ -132,7 +134,11 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.sees("Over the project's quota: Servers")
     me.presses("Create 20 servers")
     me.sees("Quota exceeded", "ask an administrator for more")
-    for path, words in ((f"/servers/{theirs}", "No such server"), ("/room", "For operators"), (f"/servers/{web}", "Why it is there")):
+    for path, words in (
+        (f"/servers/{theirs}", "No such server"),
+        ("/room", "For operators"),
+        (f"/servers/{web}", "Why it is there"),
+    ):
         me.open(path)
         me.sees(words)
         assert "node-" not in me.text()
@@ -146,11 +152,21 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.presses("Certificate")
     until("the files", lambda: all((me.pictures / name).exists() for name in ("clouds.yaml", "mainstay.crt")))
     listed = [os.environ["OPENSTACK"], "--os-cloud", "mainstay", "server", "list", "-f", "value", "-c", "Name"]
-    assert subprocess.run(listed, cwd=me.pictures, env={}, capture_output=True, check=True).stdout.split() == [b"db", b"web"]
-    lines = [line.strip().split(": ", 1) for line in (me.pictures / "clouds.yaml").read_text().splitlines() if '"' in line]
+    assert subprocess.run(listed, cwd=me.pictures, env={}, capture_output=True, check=True).stdout.split() == [
+        b"db",
+        b"web",
+    ]
+    lines = [
+        line.strip().split(": ", 1) for line in (me.pictures / "clouds.yaml").read_text().splitlines() if '"' in line
+    ]
     secrets = {name: json.loads(value) for name, value in lines}
     me.presses("Log out", "Use an application credential")
-    me.fills({"Credential's id": secrets["application_credential_id"], "Secret": secrets["application_credential_secret"] + "\n"})
+    me.fills(
+        {
+            "Credential's id": secrets["application_credential_id"],
+            "Secret": secrets["application_credential_secret"] + "\n",
+        }
+    )
     me.sees("Quota and use")
     me.presses("Log out")
 
@@ -199,20 +215,22 @@ def operator(cloud: Cloud, me: Person) -> None:
 
     os.kill(cloud.agent(), signal.SIGSTOP)
     try:
-        cloud.admin.act(server, {"os-stop": None})
+        cloud.admin.server("late")
         me.presses("Now")
-        me.sees_row("tool", "Running")
-        me.sees("gent/node-1")
+        me.sees_row("late", "build on node", "Running")
+        me.sees("agent/node-1")
         me.picture("trouble")
         me.presses("Operations")
-        me.presses("", row="tool")
-        me.sees("Journal", "Step\n")
+        me.presses("Server", row="late")
+        me.sees_row("claim manifest", "Done")
         me.presses("Retry")
         me.sees("It is being tried again")
         me.picture("operation")
     finally:
         os.kill(cloud.agent(), signal.SIGCONT)
     me.sees("This operation is over")
+    me.presses("Now")
+    me.sees_no("agent/node-1")
     deletes(me, "tool")
 
     me.presses("Log out")

@@ -8,9 +8,22 @@ from days import KEY
 from person import Person
 
 SCREENS = ((1440, "light"), (1024, "dark"), (390, "light"))
-OF_ALL = ("/", "/servers", "/servers/new", "/events", "/networks", "/networks?show=groups", "/networks?show=routers", "/networks?show=floating", "/volumes", "/images", "/project")
+OF_ALL = (
+    "/",
+    "/servers",
+    "/servers/new",
+    "/events",
+    "/networks",
+    "/networks?show=groups",
+    "/networks?show=routers",
+    "/networks?show=floating",
+    "/volumes",
+    "/images",
+    "/project",
+)
 OF_OPERATORS = ("/room", "/operations")
 HOSTILE = "<img src=x onerror=alert(1)>\"'><script>alert(1)</script>`{{7*7}}`$(id)\u202eright&amp;"
+PRINTED = "<img src=x onerror=alert(1)>"
 STICKS_OUT = """
     const edge = (it) => it.getBoundingClientRect().right;
     const tables = [...document.querySelectorAll('.card table')].filter((it) => edge(it) > edge(it.closest('.card')) + 1);
@@ -27,7 +40,9 @@ def look(me: Person, name: str) -> None:
         me.picture(f"{name}-{width}")
         assert not (wide := me.script(STICKS_OUT, width)), f"{name} at {width}: {wide} is too wide"
         assert not (found := me.driver.execute_async_script(AXE)), f"{name} at {width}: {found}"
-    assert not me.script("return document.querySelector('main img:not(h1 > *), main script, .note[role=alert].bad')?.outerHTML"), name
+    assert not me.script(
+        "return document.querySelector('main img:not(h1 > *), main script, .note[role=alert].bad')?.outerHTML"
+    ), name
     me.screen(1440)
 
 
@@ -35,7 +50,9 @@ def tour(me: Person, name: str, paths: tuple[str, ...]) -> None:
     for path in paths:
         me.open(path)
         me.sees("In a shell")
-        words = [word for word in path.replace("?", "/").replace("=", "/").split("/") if word.isalpha() and word != "show"]
+        words = [
+            word for word in path.replace("?", "/").replace("=", "/").split("/") if word.isalpha() and word != "show"
+        ]
         look(me, "-".join([name, *(words or ["now"]), *(["one"] if any(map(str.isdigit, path)) else [])]))
 
 
@@ -50,13 +67,27 @@ def furnish(api: Api, names: list[str]) -> list[str]:
     for number, name in enumerate(names):
         api("POST", "/network/v2.0/security-groups", {"security_group": {"name": name, "description": name}})
         made = api("POST", "/network/v2.0/networks", {"network": {"name": name}})["network"]["id"]
-        api("POST", "/network/v2.0/subnets", {"subnet": {"name": name, "network_id": made, "cidr": f"10.{number + 1}.0.0/24", "ip_version": 4}})
+        api(
+            "POST",
+            "/network/v2.0/subnets",
+            {"subnet": {"name": name, "network_id": made, "cidr": f"10.{number + 1}.0.0/24", "ip_version": 4}},
+        )
         api("POST", "/network/v2.0/routers", {"router": {"name": name}})
         api("POST", "/image/v2/images", {"name": name})
-        servers.append(api.server(name, networks=[{"uuid": api.cloud.network}, {"uuid": made}], security_groups=[{"name": name}, {"name": "default"}]))
+        servers.append(
+            api.server(
+                name,
+                networks=[{"uuid": api.cloud.network}, {"uuid": made}],
+                security_groups=[{"name": name}, {"name": "default"}],
+            )
+        )
         api.reaches(servers[-1], "ACTIVE")
         volume = api("POST", "/volume/v3/volumes", {"volume": {"name": name, "size": 1 + 9 * number}})["volume"]["id"]
-        api("POST", f"/compute/v2.1/servers/{servers[-1]}/os-volume_attachments", {"volumeAttachment": {"volumeId": volume}})
+        api(
+            "POST",
+            f"/compute/v2.1/servers/{servers[-1]}/os-volume_attachments",
+            {"volumeAttachment": {"volumeId": volume}},
+        )
         api.reaches(servers[-1], "ACTIVE")
     api("POST", "/compute/v2.1/os-keypairs", {"keypair": {"name": "laptop", "public_key": KEY}})
     return servers
@@ -94,6 +125,11 @@ def hostile(cloud: Cloud, me: Person) -> None:
     first, second = furnish(api, [HOSTILE, "W" * 255])
     me.logs_in(HOSTILE)
     tour(me, "hostile", (*OF_ALL, *of_server(cloud, first, second), f"/servers/{second}"))
+    me.open(f"/servers/{first}/console")
+    me.types_into_the_server(PRINTED)
+    me.presses("Log")
+    me.sees(PRINTED)
+    look(me, "hostile-log")
     me.presses("Servers")
     me.searches(HOSTILE)
     me.sees_no("WWW")

@@ -1,15 +1,17 @@
 """Somebody with a browser, who finds things by what they say."""
 
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-import chromium
-from chromium import until
 from cloud import PASSWORD, Cloud
 from selenium.webdriver import Keys
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
+
+import chromium
+from chromium import until
 
 # Runs before each page: it notes what would show a fault or an attack.
 WATCH = """
@@ -39,7 +41,9 @@ class Person:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, _error: BaseException | None, _at: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, _error: BaseException | None, _at: TracebackType | None
+    ) -> None:
         try:
             if kind:
                 self.driver.save_screenshot(str(self.pictures / "failed.png"))
@@ -68,7 +72,11 @@ class Person:
         self.settles()
 
     def settles(self) -> None:
-        until("the whole page", lambda: self.script("return document.querySelector('h1') && !document.querySelector('.waiting')"), 60)
+        until(
+            "the whole page",
+            lambda: self.script("return document.querySelector('h1') && !document.querySelector('.waiting')"),
+            60,
+        )
 
     def logs_in(self, user: str, password: str = PASSWORD) -> None:
         if not self.driver.current_url.startswith(self.url):
@@ -86,8 +94,7 @@ class Person:
         return str(self.script("return document.body.innerText"))
 
     def sees(self, *texts: str) -> None:
-        for text in texts:
-            until(f"the words {text!r}", lambda text=text: text in self.text(), 30)  # type: ignore[misc]
+        until(f"the words {texts}", lambda: all(text in self.text() for text in texts), 30)
 
     def sees_no(self, text: str, within: str = "main") -> None:
         source = "return document.querySelector(arguments[0]).innerText"
@@ -103,8 +110,13 @@ class Person:
 
     def presses(self, *labels: str, row: str = "") -> None:
         """With the keyboard."""
+
+        def press(label: str) -> bool:
+            self.finds(label, "a, button", row).send_keys(Keys.ENTER)
+            return True
+
         for label in labels:
-            until(label, lambda label=label: self.finds(label, "a, button", row).send_keys(Keys.ENTER) is None)  # type: ignore[misc]
+            until(label, partial(press, label))
 
     def fills(self, values: dict[str, str]) -> None:
         for label, value in values.items():
@@ -134,6 +146,17 @@ class Person:
         self.driver.find_element(By.TAG_NAME, "main").send_keys("/")
         self.driver.switch_to.active_element.send_keys(Keys.CONTROL, "a")
         self.driver.switch_to.active_element.send_keys(text or Keys.DELETE)
+
+    def types_into_the_server(self, text: str) -> None:
+        """At the serial port in its page, which echoes it."""
+        self.driver.switch_to.frame(until("a console", lambda: self.driver.find_elements(By.TAG_NAME, "iframe"))[0])
+        until("its connection", lambda: self.script("return document.getElementById('state')?.hidden"))
+        assert "token" not in self.script("return location.href")
+        self.driver.switch_to.active_element.send_keys(text)
+        self.sees(text)
+        self.driver.switch_to.active_element.send_keys(Keys.SHIFT, Keys.ESCAPE)
+        self.driver.switch_to.default_content()
+        assert self.driver.switch_to.active_element.tag_name == "main", "the keyboard does not get out of the console"
 
     def is_in_state(self, state: str) -> None:
         source = "return document.querySelector('.heading .state')?.textContent"
