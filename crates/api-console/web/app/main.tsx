@@ -7,6 +7,7 @@ import { asRefusal } from "./lib/http";
 import { farewell, logIn, refresh, session } from "./lib/session";
 import { useShared } from "./lib/shared";
 import { Login } from "./pages/login";
+import "./parts/failures";
 import "./style/base.css";
 import "./style/frame.css";
 import "./style/controls.css";

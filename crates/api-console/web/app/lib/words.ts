@@ -47,3 +47,8 @@ export const literally = (text: string) => text.replace(/[\\^$.*+?()[\]{}|]/g, "
 
 export const size = (flavor: { vcpus: number; ram: number; disk: number }) =>
   `${count(flavor.vcpus, "vCPU")}, ${mib(flavor.ram)}${flavor.disk ? `, ${gib(flavor.disk)} disk` : ""}`;
+
+const RESOURCES: Record<string, string> = { "little VCPU": "few vCPUs", MEMORY_MB: "memory", DISK_GB: "disk" };
+/** A reason of the scheduler, without the names of resource classes. */
+export const plainly = (reason: string) =>
+  reason.replace(/little VCPU|MEMORY_MB|DISK_GB/g, (name) => RESOURCES[name] ?? name).replace(/\.$/, "");

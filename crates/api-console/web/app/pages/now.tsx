@@ -6,7 +6,7 @@ import { cell, compute, post } from "../lib/http";
 import { type Loaded, useGet, useUnstored } from "../lib/load";
 import type { Server } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
-import { capital, count, number } from "../lib/words";
+import { capital, count, number, plainly } from "../lib/words";
 import { JobButton } from "../parts/jobs";
 import { amountsOf, byConcern, NODE_COLUMNS, useNodes } from "../parts/nodes";
 import { Empty, Page, Problem, Section, Sentence, When } from "../parts/page";
@@ -43,7 +43,7 @@ function concernsOf(servers: Server[] = [], tone: Tone, say: (server: Server) =>
   ]);
 }
 
-const failure = (server: Server) => `has failed: ${server.fault?.message ?? "no reason is known"}`;
+const failure = (server: Server) => `has failed: ${plainly(server.fault?.message ?? "no reason is known")}`;
 
 function NeedsYou({ concerns, from }: { concerns: Concern[]; from: Loaded<unknown>[] }) {
   const isKnown = from.every(({ value }) => value !== undefined);

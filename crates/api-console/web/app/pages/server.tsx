@@ -5,7 +5,7 @@ import { compute, get, volume, withQuery } from "../lib/http";
 import { useAnswer, useGet } from "../lib/load";
 import { addressesOf, type Server, type Volume } from "../lib/openstack";
 import { isOperator, mayChange } from "../lib/session";
-import { size } from "../lib/words";
+import { plainly, size } from "../lib/words";
 import { JobButton, JobMenu } from "../parts/jobs";
 import { Facts, Page, Problem, Section, Tabs, When } from "../parts/page";
 import { Table } from "../parts/table";
@@ -67,8 +67,8 @@ export function ServerPage({ id, part = "" }: { id: string; part?: string | unde
       <Problem error={loaded.error} />
       {server.fault && (
         <p class="note bad">
-          <bdi>{server.fault.message}</bdi> <a href={`/servers/${id}/history`}>See which step failed</a>, then reboot it
-          or make it anew.
+          <bdi>{plainly(server.fault.message)}</bdi>. <a href={`/servers/${id}/history`}>See which step failed</a>, then
+          reboot it or make it anew.
         </p>
       )}
       <Tabs

@@ -130,6 +130,16 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.does("Add floating IP", {"External network": "public"})
     me.sees("203.0.113.")
 
+    huge = {"name": "m1.huge", "id": "huge", "vcpus": 1, "ram": 128, "disk": 2_000_000}
+    cloud.admin("POST", "/compute/v2.1/flavors", {"flavor": huge})
+    me.open("/servers/new?name=large&flavor=huge")
+    me.sees("room for none of this size")
+    me.presses("Create server")
+    me.sees("That has failed for large", "too little disk")
+    me.presses("Dismiss", "Now")
+    me.sees("large has failed")
+    deletes(me, "large")
+
     me.open("/servers/new?name=many&count=20")
     me.sees("Over the project's quota: Servers")
     me.presses("Create 20 servers")

@@ -5,7 +5,7 @@ import { compute } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { Action } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
-import { capital, micros, span } from "../../lib/words";
+import { capital, micros, plainly, span } from "../../lib/words";
 import { Empty, Section, When } from "../../parts/page";
 import { Paged, pageAfter } from "../../parts/table";
 import { Ago, State } from "../../parts/values";
@@ -30,7 +30,7 @@ function Steps({ id, request }: { id: string; request: string }) {
     name: event,
     start: micros(start_time),
     took: finish_time ? micros(finish_time) - micros(start_time) : 0,
-    error: result === "Error" ? (details ?? "It failed.") : "",
+    error: result === "Error" ? plainly(details ?? "It failed") : "",
   }));
   return (
     <Section

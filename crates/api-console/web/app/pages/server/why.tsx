@@ -7,7 +7,7 @@ import { cell } from "../../lib/http";
 import { useGet } from "../../lib/load";
 import type { Server } from "../../lib/openstack";
 import { isOperator } from "../../lib/session";
-import { capital, count } from "../../lib/words";
+import { capital, count, plainly } from "../../lib/words";
 import { Fields } from "../../parts/fields";
 import { Facts, Section, When } from "../../parts/page";
 import { Table } from "../../parts/table";
@@ -19,7 +19,7 @@ export function Refusals({ refusals }: { refusals: Refused[] }) {
     <ul class="concerns">
       {refusals.map(({ reason, count: nodes, hosts }) => (
         <li key={reason} class="warn">
-          {capital(reason)}: {count(nodes, "node")}{" "}
+          {capital(plainly(reason))}: {count(nodes, "node")}{" "}
           <small>
             {hosts.join(", ")}
             {nodes > hosts.length && ", …"}
@@ -46,7 +46,7 @@ export function Judgement({ server, node }: { server: string; node: string }) {
           <ul class="concerns">
             {against.map((reason) => (
               <li key={reason} class="bad">
-                {capital(reason)}.
+                {capital(plainly(reason))}.
               </li>
             ))}
             {!against.length && candidate && (
