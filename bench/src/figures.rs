@@ -51,6 +51,8 @@ pub enum Figure {
     Rpc,
     /// An endpoint that moves under load, beside bare tonic's balancing; servers that move, beside plain QEMU.
     Moves,
+    /// An agent that is killed under fifty real guests.
+    Restarts,
     /// Who could give what, and taking it: with a thousand and with ten thousand providers.
     Placement,
     /// Choosing hosts: decisions a second, races between schedulers, a month played again, and policies that are only tried.
@@ -120,6 +122,7 @@ async fn one(figure: Figure, settings: &Settings) -> anyhow::Result<Vec<Row>> {
         Figure::Allocations => allocations::measure(settings).await,
         Figure::Tokens => tokens::measure(settings).await,
         Figure::Rpc => rpc::measure().await,
+        Figure::Restarts => restarts::measure(settings).await,
         Figure::Moves => Ok(migrations::measure(settings).await?.into_iter().chain(moves::measure().await?).collect()),
         Figure::Placement => placement::measure(settings).await,
         Figure::Scheduler => scheduler::measure(settings).await,

@@ -28,7 +28,6 @@ const SCRIPT: &str = "#!/bin/sh\n(echo bench: ready.; while usleep 20000; do ech
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let mut rows = fake(settings).await?;
     rows.extend(real(settings).await?);
-    rows.extend(super::restarts::measure(settings).await?);
     Ok(rows)
 }
 

@@ -16,7 +16,14 @@ const GUESTS: usize = 50;
 const ROUNDS: usize = 3;
 const BEAT: Duration = Duration::from_secs(2);
 const READY: &str = "bench: ready.";
-const SCRIPT: &str = "#!/bin/sh\n(echo bench: ready.; while sleep 2; do read up _ < /proc/uptime; echo \"up $up\"; done) > /dev/ttyS0 2>&1 &\n";
+/// It waits without starting a program: fifty emulated guests that do would fill two processors.
+const SCRIPT: &str = "#!/bin/sh\nmkfifo /tmp/never\n(echo bench: ready.; while :; do read -t 2 _ <> /tmp/never; \
+                      read up _ < /proc/uptime; echo \"up $up\"; done) > /dev/ttyS0 2>&1 &\n";
+
+async fn act(server: &mut Server, verb: &str) -> anyhow::Result<()> {
+    let path = format!("/compute/v2.1/servers/{}/action", server.id);
+    server.ask(http::Method::POST, &path, &serde_json::json!({ verb: null })).await.map(drop)
+}
 
 /// What a guest has said of its time, in seconds; nothing if it has not booted exactly once.
 async fn beats(server: &mut Server) -> anyhow::Result<Vec<f64>> {
@@ -47,11 +54,18 @@ pub(super) async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
         ];
         for server in &mut pair {
             server.says(READY).await?;
+            // So the others boot sooner.
+            act(server, "pause").await?;
             ids.push(server.id.clone());
         }
     }
     let (mut one, mut before) = (Server::connected(&mut admin).await?, Vec::new());
-    tokio::time::sleep(2 * BEAT).await;
+    tokio::time::sleep(BEAT).await;
+    for id in &ids {
+        one.id.clone_from(id);
+        act(&mut one, "unpause").await?;
+    }
+    tokio::time::sleep(5 * BEAT).await;
     for id in &ids {
         one.id.clone_from(id);
         before.push(beats(&mut one).await?.len());

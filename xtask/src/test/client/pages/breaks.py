@@ -11,8 +11,6 @@ from person import Person
 
 from chromium import until
 
-ASKED = "return performance.getEntriesByType('resource').length"
-
 
 class Balancer:
     """Leads each connection to the first of its ports that takes it, and counts the bytes."""
@@ -58,10 +56,7 @@ def run(cloud: Cloud, me: Person) -> None:
             me.presses("Servers")
             first = api.server("first")
             me.sees_row("first", "Active")
-            time.sleep(1)
-            asked = me.script(ASKED)
-            time.sleep(5)
-            assert me.script(ASKED) == asked, "an idle page asks"
+            me.asks_nothing()
 
             tab = me.driver.current_window_handle
             me.driver.switch_to.new_window("tab")

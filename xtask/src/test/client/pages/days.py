@@ -1,9 +1,12 @@
 """The jobs of every day, done with the keyboard: by a tenant, and by an operator."""
 
+import base64
+import hmac
 import json
 import os
 import signal
 import subprocess
+import time
 
 from cloud import PASSWORD, Api, Cloud
 from person import Person
@@ -189,6 +192,21 @@ def tenant(cloud: Cloud, me: Person) -> None:
     me.sees("Your login has ended")
 
 
+def second_factor(cloud: Cloud, me: Person) -> None:
+    user, secret = cloud.tenant("max", "vault").user, os.urandom(20)
+    device = {"user_id": user, "type": "totp", "blob": base64.b32encode(secret).decode()}
+    cloud.admin("POST", "/identity/v3/credentials", {"credential": device})
+    rules = {"multi_factor_auth_enabled": True, "multi_factor_auth_rules": [["password", "totp"]]}
+    cloud.admin("PATCH", f"/identity/v3/users/{user}", {"user": {"options": rules}})
+    me.open("/")
+    me.fills({"User": "max", "Password": PASSWORD + "\n"})
+    me.sees("You need a passcode too")
+    digest = hmac.digest(secret, (int(time.time()) // 30).to_bytes(8), "sha1")
+    passcode = f"{(int.from_bytes(digest[digest[-1] & 15 :][:4]) & 0x7FFFFFFF) % 1_000_000:06}"
+    me.fills({"Passcode": f"{passcode[:3]} {passcode[3:]}\n"})
+    me.sees("Needs you", "vault")
+
+
 def lets_in(me: Person, group: str, port: str) -> None:
     me.presses(f"Let in {group}")
     me.fills({"Port": port})
@@ -201,6 +219,7 @@ def operator(cloud: Cloud, me: Person) -> None:
     assert "ticket" not in me.driver.current_url
     me.presses("Audit now")
     me.sees("Clean")
+    me.asks_nothing()
     server = keeps_a_server(me, cloud.admin, "tool")
     me.open(f"/servers/{server}")
     first = cloud.admin.shown(server)["OS-EXT-SRV-ATTR:host"]

@@ -1,5 +1,6 @@
 """Somebody with a browser, who finds things by what they say."""
 
+import time
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -157,6 +158,16 @@ class Person:
         self.driver.switch_to.active_element.send_keys(Keys.SHIFT, Keys.ESCAPE)
         self.driver.switch_to.default_content()
         assert self.driver.switch_to.active_element.tag_name == "main", "the keyboard does not get out of the console"
+
+    def asks_nothing(self) -> None:
+        """The page comes to rest, for longer than any of its timers."""
+
+        def rests() -> bool:
+            self.script("performance.clearResourceTimings()")
+            time.sleep(5)
+            return not self.script("return performance.getEntriesByType('resource').length")
+
+        until("a page that asks nothing", rests, 12)
 
     def is_in_state(self, state: str) -> None:
         source = "return document.querySelector('.heading .state')?.textContent"

@@ -13,6 +13,7 @@ from person import Person
 PARTS = {
     "looks": looks.nothing_and_three,
     "tenant": days.tenant,
+    "passcode": days.second_factor,
     "operator": days.operator,
     "breaks": breaks.run,
     "hostile": looks.hostile,
