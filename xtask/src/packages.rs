@@ -24,7 +24,7 @@ const CELL: &[&str] = &[
     "wireguard-tools",
 ];
 
-/// What the tests need besides: `dig`, the servers that cells of many hosts stand on, environments for Python tools, WireGuard for
+/// What the tests need besides: `dig`, `ping`, the servers that cells of many hosts stand on, environments for Python tools, WireGuard for
 /// kernels without, and a C compiler and git for a developer.
 const TESTS: &[&str] = &[
     "bind9-dnsutils",
@@ -32,6 +32,7 @@ const TESTS: &[&str] = &[
     "etcd-server",
     "gcc",
     "git",
+    "iputils-ping",
     "libc6-dev",
     "nats-server",
     "python3",

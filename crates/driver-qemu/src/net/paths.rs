@@ -78,7 +78,7 @@ impl Paths {
     pub(super) fn follow(self: &Arc<Self>, world: &World, node: &Arc<NodeNet>, watcher: &Arc<dyn Watcher>) {
         let first = self.state.lock().watcher.replace(Arc::clone(watcher)).is_none();
         if first {
-            let (paths, node, world) = (Arc::downgrade(self), Arc::clone(node), world.clone());
+            let (paths, node, world) = (Arc::downgrade(self), Arc::downgrade(node), world.clone());
             world.clone().spawn("paths to other hosts", async move { run(paths, node, world).await });
         }
     }
@@ -186,14 +186,15 @@ impl Contact {
     }
 }
 
-async fn run(paths: Weak<Paths>, node: Arc<NodeNet>, world: World) {
+/// It must not keep `node`: a driver that is dropped gives up the ports of its networks' services.
+async fn run(paths: Weak<Paths>, node: Weak<NodeNet>, world: World) {
     let mut questions: u16 = 0;
     let mut look = world.now() + LOOK;
     while let Some(these) = paths.upgrade() {
         let now = world.now();
         if now >= look {
             look = now + LOOK;
-            let node = Arc::clone(&node);
+            let Some(node) = node.upgrade() else { return };
             match off_thread("count traffic", move || Ok(node.traffic()?)).await {
                 Ok(counted) => these.compare(now, &counted),
                 Err(error) => tracing::debug!(%error, "the traffic with other hosts cannot be counted"),

@@ -55,7 +55,11 @@ async fn people_speak_with_a_guest_and_its_log_goes_on() {
     hear(&world, &mut one, "Password:").await;
     hear(&world, &mut other, "Password:").await;
     let kept = agent.console(guest, 4096).await.unwrap();
-    assert!(kept.contains("somebody\r\nPassword"), "what is said is kept: {kept:?}");
+    // The guest's user data may print in between.
+    assert!(
+        kept.split_once("somebody").is_some_and(|(_, after)| after.contains("Password")),
+        "what is said is kept: {kept:?}"
+    );
 
     // An agent that is killed in the middle leaves a port at which nobody listens. The next one listens.
     drop((one, other, screen));
