@@ -162,11 +162,19 @@ fn server_actions(os: &mut Openstack) -> anyhow::Result<()> {
     }
     os.done("server lock uno")?;
     os.done("server unlock uno")?;
-    // What is not there yet says so, and changes nothing.
-    for verb in ["suspend", "shelve", "rescue", "migrate"] {
-        os.refused(&format!("server {verb} uno"), &format!("cannot {verb} a server yet"))?;
+    for (command, state) in [
+        ("suspend", "SUSPENDED"),
+        ("resume", "ACTIVE"),
+        ("rescue", "RESCUE"),
+        ("unrescue", "ACTIVE"),
+        ("shelve", "SHELVED_OFFLOADED"),
+        ("unshelve", "ACTIVE"),
+        ("resize --flavor m1.small", "VERIFY_RESIZE"),
+        ("resize revert", "ACTIVE"),
+    ] {
+        os.done(&format!("server {command} uno"))?;
+        reaches(os, "uno", state)?;
     }
-    os.refused("server resize --flavor m1.small uno", "cannot resize a server yet")?;
     os.shows("server show uno", &json!({ "status": "ACTIVE" }))?;
     let photo = os.json("server image create --name photo --wait uno")?;
     check(&photo, &json!({ "status": "active", "disk_format": "qcow2" }))?;
