@@ -11,17 +11,13 @@ mod waterfall;
 use std::time::Duration;
 
 use anyhow::bail;
-use pki::Role;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
-use rpc::Peers;
-use rpc::tls::TlsPeers;
 use serde_json::{Value, json};
-use telemetry::{Cx, Ring};
 use world::os::OsHost;
 
 use super::args::{Ask, Audit, Output};
-use super::client::{call_error, coordinator};
+use super::client::{Operator, call_error, coordinator};
 use super::colours::Colours;
 use super::question::Question;
 use super::stdout;
@@ -69,12 +65,10 @@ pub(super) fn exchange(home: &Home, question: Question) -> anyhow::Result<(Strin
 
 async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Result<(String, Value)> {
     let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-    let credentials = home.credentials(&world, Role::Operator, "admin")?;
-    let peers = TlsPeers::new(&world, home.identity(Role::Operator, "admin"), &credentials)?;
+    let operator = Operator::of(&world, home)?;
     let target = coordinator(&world, home).await?;
-    let ring = Ring::new(&world, "operator/admin");
-    let cx = Cx::root(&ring, None, world.now() + ANSWER_WAIT_MAX);
-    let mut client = OperatorServiceClient::new(peers.channel(&target, &cx)).max_decoding_message_size(64 << 20);
+    let mut client =
+        OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX)).max_decoding_message_size(64 << 20);
     let failed = |status: tonic::Status| call_error(&target, status);
     Ok(match question {
         Question::Status => {
@@ -118,21 +112,23 @@ async fn answer(home: &Home, question: Question, colours: Colours) -> anyhow::Re
             (table::rotated(&rotated), rotated_json(&rotated))
         }
         Question::Members(question) => {
-            let channel = peers.channel(&target, &cx);
+            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
             members::ask(channel, question, world.wall(), colours).await.map_err(failed)?
         }
         Question::Maintenance(question) => {
-            maintenance::ask(peers.channel(&target, &cx), question).await.map_err(failed)?
+            maintenance::ask(operator.channel(&target, ANSWER_WAIT_MAX), question).await.map_err(failed)?
         }
         Question::Reservations(question) => {
-            let channel = peers.channel(&target, &cx);
+            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
             reservations::ask(channel, question, world.wall()).await.map_err(failed)?
         }
         Question::Placements(question) => {
-            let channel = peers.channel(&target, &cx);
+            let channel = operator.channel(&target, ANSWER_WAIT_MAX);
             placements::ask(channel, question, world.wall()).await.map_err(failed)?
         }
-        Question::Reach(question) => reach::ask(peers.channel(&target, &cx), question).await.map_err(failed)?,
+        Question::Reach(question) => {
+            reach::ask(operator.channel(&target, ANSWER_WAIT_MAX), question).await.map_err(failed)?
+        }
         Question::Config(question) => config::ask(&mut client, question).await.map_err(failed)?,
         Question::Trace(subject) => {
             let request = wire::GetTraceRequest { subject: subject.clone() };

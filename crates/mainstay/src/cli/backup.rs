@@ -12,18 +12,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use images::image::Image;
-use pki::Role;
 use proto::operator::v1 as wire;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
-use rpc::Peers;
-use rpc::tls::TlsPeers;
 use store::{Entry, Key, Record};
 use store_copy::backup::{BackupError, Header, Reader};
-use telemetry::{Cx, Ring};
 use world::os::OsHost;
 
 use super::args::{Backup, BackupCommand};
-use super::client;
+use super::client::{self, Operator};
 use super::stdout;
 use crate::home::{self, Home};
 
@@ -48,12 +44,9 @@ pub fn run(args: &Backup) -> anyhow::Result<()> {
 /// Writes the file, reads it back, and lets it take its place.
 async fn take(home: &Home, to: &Path) -> anyhow::Result<Held> {
     let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-    let credentials = home.credentials(&world, Role::Operator, "admin")?;
-    let peers = TlsPeers::new(&world, home.identity(Role::Operator, "admin"), &credentials)?;
+    let operator = Operator::of(&world, home)?;
     let target = client::coordinator(&world, home).await?;
-    let ring = Ring::new(&world, "operator/admin");
-    let cx = Cx::root(&ring, None, world.now() + ANSWER_WAIT_MAX);
-    let client = OperatorServiceClient::new(peers.channel(&target, &cx));
+    let client = OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
     let failed = |status: tonic::Status| client::call_error(&target, status);
     let mut client = client.max_decoding_message_size(64 << 20);
     let mut pieces = client.backup(wire::BackupRequest {}).await.map_err(failed)?.into_inner();

@@ -1,13 +1,37 @@
 //! Whom the operator's commands ask, and what can be done if that fails.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use anyhow::Context;
 use pki::Role;
-use rpc::Target;
+use rpc::tls::TlsPeers;
+use rpc::{Channel, Peers, Target};
+use telemetry::{Cx, Ring};
 use tonic::Code;
 use world::World;
 
 use super::names;
 use crate::home::Home;
+
+/// Calls with the certificate of a home's operator.
+pub struct Operator {
+    peers: TlsPeers,
+    ring: Arc<Ring>,
+}
+
+impl Operator {
+    pub fn of(world: &World, home: &Home) -> anyhow::Result<Operator> {
+        let credentials = home.credentials(world, Role::Operator, "admin")?;
+        let peers = TlsPeers::new(world, home.identity(Role::Operator, "admin"), &credentials)?;
+        Ok(Operator { peers, ring: Ring::new(world, "operator/admin") })
+    }
+
+    /// For calls that must be answered `within` this time from now.
+    pub fn channel(&self, target: &Target, within: Duration) -> Channel {
+        self.peers.channel(target, &Cx::root(&self.ring, None, self.ring.world().now() + within))
+    }
+}
 
 /// What an operator can do about a call that failed.
 pub fn call_error(target: &Target, status: tonic::Status) -> anyhow::Error {

@@ -5,14 +5,11 @@ use std::time::Duration;
 use pki::Role;
 use proto::operator::v1::CreateLoginRequest;
 use proto::operator::v1::console_service_client::ConsoleServiceClient;
-use rpc::Peers;
-use rpc::tls::TlsPeers;
 use serde_json::json;
-use telemetry::{Cx, Ring};
 use world::os::OsHost;
 
 use super::args::{Console, ConsoleCommand, Output};
-use super::client::{call_error, process};
+use super::client::{Operator, call_error, process};
 use super::stdout;
 use crate::home::{self, Home};
 
@@ -24,11 +21,11 @@ pub fn run(Console { ask, command: ConsoleCommand::Login }: &Console) -> anyhow:
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let login = runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let credentials = home.credentials(&world, Role::Operator, "admin")?;
-        let peers = TlsPeers::new(&world, home.identity(Role::Operator, "admin"), &credentials)?;
+        let operator = Operator::of(&world, &home)?;
         let target = process(&world, &home, Role::Api).await?;
-        let cx = Cx::root(&Ring::new(&world, "operator/admin"), None, world.now() + ANSWER_WAIT_MAX);
-        let told = ConsoleServiceClient::new(peers.channel(&target, &cx)).create_login(CreateLoginRequest {}).await;
+        let told = ConsoleServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX))
+            .create_login(CreateLoginRequest {})
+            .await;
         told.map(tonic::Response::into_inner).map_err(|status| call_error(&target, status))
     })?;
     let text = match ask.output {

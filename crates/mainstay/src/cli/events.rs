@@ -3,16 +3,12 @@
 use std::time::Duration;
 
 use bus::Event;
-use pki::Role;
 use proto::operator::v1::WatchEventsRequest;
 use proto::operator::v1::operator_service_client::OperatorServiceClient;
-use rpc::Peers;
-use rpc::tls::TlsPeers;
-use telemetry::{Cx, Ring};
 use world::os::OsHost;
 
 use super::args::{Events, EventsCommand, Output};
-use super::client::{call_error, coordinator};
+use super::client::{Operator, call_error, coordinator};
 use super::stdout;
 use crate::home::{self, Home};
 
@@ -26,11 +22,9 @@ pub fn run(asked: &Events) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let credentials = home.credentials(&world, Role::Operator, "admin")?;
-        let peers = TlsPeers::new(&world, home.identity(Role::Operator, "admin"), &credentials)?;
+        let operator = Operator::of(&world, &home)?;
         let target = coordinator(&world, &home).await?;
-        let cx = Cx::root(&Ring::new(&world, "operator/admin"), None, world.now() + ANSWER_WAIT_MAX);
-        let mut client = OperatorServiceClient::new(peers.channel(&target, &cx));
+        let mut client = OperatorServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
         let request = WatchEventsRequest { type_prefix: kind.clone() };
         let told = client.watch_events(request).await.map_err(|status| call_error(&target, status))?;
         let mut told = told.into_inner();

@@ -9,15 +9,13 @@ use names::Listing;
 use pki::Role;
 use proto::liveness::v1::liveness_service_client::LivenessServiceClient;
 use proto::liveness::v1::{Names, WatchRequest};
-use rpc::Peers;
-use rpc::tls::TlsPeers;
 use serde_json::{Value, json};
-use telemetry::{Cx, Ring};
 use tonic::Streaming;
 use world::World;
 use world::os::OsHost;
 
 use super::args::{Names as Asked, NamesCommand, Output};
+use super::client::Operator;
 use super::colours::Colours;
 use super::stdout;
 use super::table::{columns_in, evidence};
@@ -83,13 +81,10 @@ async fn open(
     home: &Home,
     role: Option<Role>,
 ) -> anyhow::Result<Streaming<proto::liveness::v1::WatchResponse>> {
-    let credentials = home.credentials(world, Role::Operator, "admin")?;
-    let peers = TlsPeers::new(world, home.identity(Role::Operator, "admin"), &credentials)?;
-    let ring = Ring::new(world, "operator/admin");
+    let operator = Operator::of(world, home)?;
     let mut said = BTreeMap::new();
     for target in membership::bootstrap(home, &[])? {
-        let cx = Cx::root(&ring, None, world.now() + ANSWER_WAIT_MAX);
-        let client = LivenessServiceClient::new(peers.channel(&target, &cx));
+        let client = LivenessServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
         let mut client = client.max_decoding_message_size(NAMES_BYTES_MAX);
         let roles = role.iter().map(Role::to_string).collect();
         match client.watch(WatchRequest { roles, seen: None }).await {

@@ -8,24 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use pki::Role;
 use proto::operator::v1::placements_service_client::PlacementsServiceClient;
 use proto::operator::v1::{PlacedServer, WatchPlacementsRequest};
 use replay::report::{self, Played};
 use replay::run::Choose;
 use replay::trace::Size;
 use replay::{Arrival, Made, Trace};
-use rpc::Peers;
-use rpc::tls::TlsPeers;
 use scheduler::Adviser;
 use scheduler_core::{HostNo, Hosts, Policy, Request, decide};
-use telemetry::{Cx, Ring};
 use tokio::signal::unix::{SignalKind, signal};
 use world::World;
 use world::os::OsHost;
 
 use super::args::{Ask, Replay};
-use super::client;
+use super::client::{self, Operator};
 use super::stdout;
 use crate::home::{self, Home};
 
@@ -151,11 +147,9 @@ pub fn record(ask: &Ask, file: &Path) -> anyhow::Result<()> {
     let mut recorded = Recorded::default();
     let ended = runtime.block_on(async {
         let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
-        let credentials = home.credentials(&world, Role::Operator, "admin")?;
-        let peers = TlsPeers::new(&world, home.identity(Role::Operator, "admin"), &credentials)?;
+        let operator = Operator::of(&world, &home)?;
         let target = client::coordinator(&world, &home).await?;
-        let cx = Cx::root(&Ring::new(&world, "operator/admin"), None, world.now() + ANSWER_WAIT_MAX);
-        let client = PlacementsServiceClient::new(peers.channel(&target, &cx));
+        let client = PlacementsServiceClient::new(operator.channel(&target, ANSWER_WAIT_MAX));
         let mut client = client.max_decoding_message_size(64 << 20);
         let told = client.watch_placements(WatchPlacementsRequest {}).await;
         let mut told = told.map_err(|status| client::call_error(&target, status))?.into_inner();
