@@ -12,8 +12,8 @@ use world::World;
 use crate::disk::SimDisk;
 use crate::exec::{Exec, Limits, Process};
 use crate::store::StoreDisk;
-use crate::sweep::Script;
 use crate::sweep::trial::{self, Harm, Strike};
+use crate::sweep::{Change, Script};
 
 #[test]
 fn run_repeats_itself_byte_for_byte() {
@@ -51,7 +51,12 @@ fn import_of_staged_data_survives_crash_at_every_boundary() {
 
 #[test]
 fn guest_moves_once_whoever_is_killed() {
-    survives_crash_at_every_boundary(Script::Change(crate::sweep::Change::Live), 40);
+    survives_crash_at_every_boundary(Script::Change(Change::Live), 40);
+}
+
+#[test]
+fn guest_that_ends_around_its_resume_is_shown_as_stopped() {
+    survives_at_every_boundary(Script::Change(Change::Resume), Harm::GuestsEnd, 20);
 }
 
 #[test]
@@ -63,11 +68,16 @@ fn every_change_of_a_server_does_what_it_says() {
 }
 
 fn survives_crash_at_every_boundary(script: Script, least: usize) {
+    survives_at_every_boundary(script, Harm::Crash, least);
+}
+
+fn survives_at_every_boundary(script: Script, harm: Harm, least: usize) {
     let boundaries = trial::run(script, 1, &[]).points.len();
     assert!(boundaries > least, "{} has {boundaries} boundaries only", script.name());
     for at in 0..boundaries {
-        let trial = trial::run(script, 1, &[Strike { at, harm: Harm::Crash }]);
-        let repeat = format!("cargo xtask sweep --script {} --strikes {at}:crash", script.name());
+        let strike = Strike { at, harm };
+        let repeat = format!("cargo xtask sweep --script {} --strikes {strike}", script.name());
+        let trial = trial::run(script, 1, &[strike]);
         assert!(trial.struck && trial.complaints.is_empty() && trial.stuck.is_empty(), "{repeat}: {trial:?}");
     }
 }

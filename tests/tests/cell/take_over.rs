@@ -19,8 +19,8 @@ fn owned_by<'a>(works: &'a [Value], owner: &str) -> Vec<&'a Value> {
     works.iter().filter(|work| work["owner"] == owner).collect()
 }
 
-#[test]
-fn another_coordinator_finishes_after_a_kill() {
+/// With a coordinator `one` and a coordinator `two`.
+fn cell_of_two() -> (Cell, Crew) {
     let (cell, mut crew) = Crew::muster();
     let live = Crew::address();
     crew.finds(&[&live]);
@@ -32,6 +32,40 @@ fn another_coordinator_finishes_after_a_kill() {
     crew.serve("api", "api", "127.0.0.1:0", &[]);
     crew.agent("agents", &NODES, None, &[]);
     cell.nodes_up(NODES.len());
+    (cell, crew)
+}
+
+#[test]
+fn retry_reaches_the_coordinator_that_has_the_operation() {
+    // Left alone, an operation pauses for five seconds after each of most of these.
+    const FAILURES: u64 = 20;
+    let (cell, mut crew) = cell_of_two();
+    let admin = cell.admin();
+    let servers: Vec<String> = (0..SERVERS).map(|number| admin.create(&format!("s-{number}"))).collect();
+    for server in &servers {
+        admin.reaches(server, "ACTIVE");
+    }
+    crew.kill("agents");
+    for server in &servers {
+        admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    }
+    let all = until("each operation has an owner", WITHIN, || match works(&cell)? {
+        all if owned_by(&all, "one").len() + owned_by(&all, "two").len() == SERVERS => Ok(all),
+        all => Err(format!("{all:?}")),
+    });
+    for work in ["one", "two"].into_iter().filter_map(|owner| owned_by(&all, owner).pop()) {
+        let id = work["id"].as_str().expect("an id");
+        until("it is tried as often as that is asked for", WITHIN, || {
+            cell.operator(&["work", "retry", id]);
+            let shown = cell.operator(&["work", "show", id]);
+            if shown["work"]["failures"].as_u64() >= Some(FAILURES) { Ok(()) } else { Err(shown.to_string()) }
+        });
+    }
+}
+
+#[test]
+fn another_coordinator_finishes_after_a_kill() {
+    let (cell, mut crew) = cell_of_two();
     let admin = cell.admin();
     let first = admin.create("first");
     admin.reaches(&first, "ACTIVE");
@@ -47,9 +81,6 @@ fn another_coordinator_finishes_after_a_kill() {
         all if all.iter().all(|work| work["step"] == "build on node") => Ok(()),
         all => Err(format!("{all:?}")),
     });
-    for server in &servers {
-        cell.operator(&["work", "retry", server]);
-    }
     let (killed, other) = if owned_by(&begun, "one").len() * 2 > SERVERS { ("one", "two") } else { ("two", "one") };
     let lost = owned_by(&begun, killed).len();
     assert!(lost > 0, "{begun:?}");
