@@ -132,12 +132,11 @@ async fn reach(
 
 fn without_nodes(mut told: wire::ExplainReachResponse) -> wire::ExplainReachResponse {
     const OF_HOSTS: &str = "the hosts of these servers are not set up for it; tell an operator";
-    let nodes: Vec<String> =
-        told.from.iter_mut().chain(&mut told.to).map(|end| std::mem::take(&mut end.node)).collect();
-    let names_a_node =
-        |text: &str| text.split([' ', ',', ':', ';']).any(|word| nodes.iter().any(|it| it == word && !it.is_empty()));
-    for reason in told.tries.iter_mut().flat_map(|it| &mut it.because).filter(|reason| names_a_node(reason)) {
-        OF_HOSTS.clone_into(reason);
+    for end in told.from.iter_mut().chain(&mut told.to) {
+        end.node.clear();
+    }
+    for stopped in told.tries.iter_mut().filter(|it| !it.reached && !it.stopped_by_tenants) {
+        stopped.because = vec![OF_HOSTS.to_owned()];
     }
     told.hosts = told.hosts.first().map(|_| OF_HOSTS.to_owned()).into_iter().collect();
     told
@@ -150,15 +149,25 @@ mod tests {
     #[test]
     fn tenants_learn_that_hosts_are_in_the_way_and_not_which() {
         let end = |node: &str| Some(wire::ReachEnd { node: node.to_owned(), ..wire::ReachEnd::default() });
-        let because = ["they share a network", "rack-7: it has no VXLAN"].map(str::to_owned).into();
+        let tried = |reached, stopped_by_tenants, because: &str| wire::Reach {
+            reached,
+            stopped_by_tenants,
+            because: vec![because.to_owned()],
+            ..wire::Reach::default()
+        };
         let told = without_nodes(wire::ExplainReachResponse {
             from: end("rack-7"),
             to: end(""),
-            tries: vec![wire::Reach { because, ..wire::Reach::default() }],
+            tries: vec![
+                tried(true, false, "a rule"),
+                tried(false, true, "no rule"),
+                tried(false, false, "(rack-8) is far"),
+            ],
             hosts: vec!["rack-9 lacks the port".to_owned()],
             traffic: String::new(),
         });
         assert!(!format!("{told:?}").contains("rack"), "{told:?}");
-        assert_eq!((told.tries[0].because[0].as_str(), told.hosts.len()), ("they share a network", 1));
+        let reasons: Vec<&str> = told.tries.iter().map(|it| it.because[0].as_str()).collect();
+        assert_eq!(reasons, ["a rule", "no rule", &told.hosts[0]]);
     }
 }

@@ -99,10 +99,12 @@ fn tries(
                     target: target.to_string(),
                     reached: matches!(found, Reach::Yes { .. }),
                     because: words(reader, (sender, source), (port, target), &found)?,
+                    stopped_by_tenants: !matches!(found, Reach::Yes { .. } | Reach::No(Obstacle::OtherHost(_))),
                 },
                 None => wire::Reach {
                     target: target.to_string(),
                     because: vec![format!("{} has no address of this IP version", from.name)],
+                    stopped_by_tenants: true,
                     ..wire::Reach::default()
                 },
             });
