@@ -11,8 +11,13 @@ const ANSWER_WITHIN_MS = 70_000;
 /** Counts the answers which said that the login has ended. */
 export const turnedAway = new Shared(0);
 
-/** The ids of the requests of this tab that go on after their answer. */
+/** The ids of the last requests of this tab that may go on after their answer. */
 export const accepted = new Shared(new Set<string | null>());
+const ACCEPTED_MAX = 500;
+
+function remember(request: string | null): void {
+  accepted.value = new Set([...accepted.value, request].slice(-ACCEPTED_MAX));
+}
 
 export class Refusal extends Error {
   constructor(
@@ -94,7 +99,7 @@ export async function send<T>(method: string, path: string, body?: unknown): Pro
     if (method === "DELETE" && attempt > 0 && response.status === 404) return undefined as T;
     if (response.status === 401 && path !== "/console/session") turnedAway.value++;
     if (!response.ok) throw await refusalOf(response);
-    if (method !== "GET") accepted.value = accepted.value.add(response.headers.get("x-openstack-request-id"));
+    if (method !== "GET") remember(response.headers.get("x-openstack-request-id"));
     const text = await response.text();
     return (text ? JSON.parse(text) : undefined) as T;
   }

@@ -9,6 +9,7 @@ const RESTS = 2;
 const REST_MS_MAX = 5000;
 const AFTER_FAILURE_MS = 3000;
 const UNSTORED_MS = 3000;
+const UNSTORED_MS_MAX = 30_000;
 
 export interface Loaded<T> {
   /** While another question is under way, the answer to the one before. */
@@ -72,10 +73,20 @@ export function useAnswer<T>(key: string | undefined, topics: string[], ask: () 
 export const useGet = <T>(path: string | undefined, topics: string[]) =>
   useAnswer(path, topics, () => get<T>(path ?? ""));
 
-/** Failed attempts and the health of processes are not in the store, so no stream tells of them. They are asked for while some are shown. */
-export function useUnstored(loaded: Loaded<unknown>, isShown: boolean): void {
+/**
+ * Failed attempts and the health of processes are not in the store, so no stream tells of them. They are asked for while some are `shown`,
+ * and ever more seldom while that stays the same.
+ */
+export function useUnstored(loaded: Loaded<unknown>, shown: string): void {
   useEffect(() => {
-    const timer = isShown ? setInterval(() => document.hidden || loaded.reload(), UNSTORED_MS) : undefined;
-    return () => clearInterval(timer);
-  }, [isShown]);
+    let timer: number | undefined;
+    function askAfter(ms: number): void {
+      timer = window.setTimeout(() => {
+        if (!document.hidden) loaded.reload();
+        askAfter(Math.min(2 * ms, UNSTORED_MS_MAX));
+      }, ms);
+    }
+    if (shown) askAfter(UNSTORED_MS);
+    return () => clearTimeout(timer);
+  }, [shown]);
 }

@@ -146,7 +146,7 @@ function OfCell() {
   const [nodes, operations, failed] = [useNodes(), useOperations(), useServersIn("ERROR")];
   const failing = operations.value?.works.filter((it) => it.failures).length ?? 0;
   const { troubles = [], last_audit: audit } = status.value ?? {};
-  useUnstored(status, troubles.length > 0);
+  useUnstored(status, troubles.join());
   const concerns = [
     ...troubles.slice(0, 2 * FEW).map((text): Concern => [text, "bad", <Sentence key={text} text={text} />]),
     ...(troubles.length > 2 * FEW

@@ -10,9 +10,11 @@ import { Facts, Page, Section, When } from "../parts/page";
 import { type Column, finds, PagedHere, Search, Table } from "../parts/table";
 import { Ago, Name, State } from "../parts/values";
 
+const attempts = (works: Operation[] = []) => works.map((work) => `${work.id} ${work.step} ${work.failures}`).join();
+
 export function useOperations() {
   const loaded = useGet<{ works: Operation[] }>(cell("operations"), OF_OPERATIONS);
-  useUnstored(loaded, Boolean(loaded.value?.works.length));
+  useUnstored(loaded, attempts(loaded.value?.works));
   return loaded;
 }
 
@@ -86,7 +88,7 @@ export function Operations() {
 export function OperationPage({ id }: { id: string }) {
   const loaded = useGet<{ work: Operation; journal: JournalLine[] }>(cell("operation", { id }), OF_OPERATIONS);
   const work = loaded.value?.work;
-  useUnstored(loaded, Boolean(work));
+  useUnstored(loaded, attempts(work && [work]));
   const frame = { within: ["Operations", "/operations"] as [string, string], command: `mainstay work show ${id}` };
   if (loaded.error?.status === 422) {
     return (
