@@ -9,6 +9,7 @@
 //! Deliberately absent: who may see or do what with a resource, which its API says; any state that another process would miss.
 
 mod assets;
+mod audience;
 mod cell;
 mod gate;
 mod guest;

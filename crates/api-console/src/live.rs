@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 use store::{KeyRange, Watch};
 
 use crate::Console;
-use crate::news::{Audience, News};
+use crate::audience::Audience;
+use crate::news::News;
 use crate::refusal::Refusal;
 use crate::visitor::Visitor;
 
@@ -76,24 +77,16 @@ impl Following {
                 Ok(Either::Left((changes, _))) => (self.told, news) = (changes, News::of("liveness")),
                 Ok(Either::Right((batches, _))) => {
                     for batch in batches.ok()? {
-                        let events = servers.view().peek(|reader| event_source::of_batch(reader, &batch, world.wall()));
-                        news.add(&self.audience, &batch, events);
+                        servers.view().peek(|reader| {
+                            news.add_changes(&self.audience, reader, &batch);
+                            news.add_events(&self.audience, event_source::of_batch(reader, &batch, world.wall()));
+                        });
                     }
                 }
                 Err(_) => {}
             }
         }
         Some(news)
-    }
-}
-
-fn audience(Visitor { caller, operator, .. }: &Visitor) -> Audience {
-    match caller.project() {
-        _ if operator.is_some() => Audience::Operator,
-        Ok(project) if caller.may_see(project) && caller.access_rules.is_empty() => {
-            Audience::Project(project.to_string())
-        }
-        Ok(_) | Err(_) => Audience::Stranger,
     }
 }
 
@@ -111,7 +104,7 @@ async fn follow(console: Arc<Console>, open: Open, visitor: Visitor) -> Result<R
         return Err(Refusal::not_now("this process is starting"));
     }
     let store = view.store().watch(&KeyRange::all(), view.revision()).await.map_err(Refusal::not_now)?;
-    let (audience, told) = (audience(&visitor), console.directory.changes());
+    let (audience, told) = (Audience::of(&visitor), console.directory.changes());
     let following = Following { console: Arc::clone(&console), audience, store, told, _place: place };
     let later = stream::unfold(following, async |mut following| Some((following.next().await?, following)));
     let ended = async move {

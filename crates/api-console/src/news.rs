@@ -6,52 +6,19 @@ use bus::Draft;
 use serde::Serialize;
 use serde_json::{Value, json};
 use servers::{Action, DeletedServer, Server};
-use store::{Batch, Entry, Event, Record, Table};
+use store::{Batch, Entry, Event, Reader, Record, Table};
+
+use crate::audience::Audience;
 
 /// With more servers than this in one message, every server counts as changed.
 const SERVERS_MAX: usize = 100;
 /// The most events of one message: the newest.
 const EVENTS_MAX: usize = 50;
 
-/// Tables, by name, whose records projects may share. Every tenant hears that one has changed, and nothing else of it.
-const SHARED: [&str; 4] = ["image", "flavor", "network", "subnet"];
-/// Those of which a tenant hears unless the record is known to be another project's.
-const OWN: [&str; 10] = [
-    "volume",
-    "attachment of a volume",
-    "router",
-    "security group",
-    "floating IP",
-    "key pair",
-    "quota",
-    "network quota",
-    "role assignment",
-    "project",
-];
 /// Types of events that tenants get of their project, by their beginnings; and what they are told of each.
 const TENANTS_EVENTS: [&str; 9] =
     ["compute.", "volume.", "image.", "network.", "subnet.", "port.", "router.", "floatingip.", "security_group."];
 const TENANTS_FACTS: [&str; 3] = ["name", "state", "request_id"];
-
-/// Who listens.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Audience {
-    Operator,
-    /// Who may read everything in the project with this id.
-    Project(String),
-    /// Who may not even that.
-    Stranger,
-}
-
-impl Audience {
-    fn hears_of(&self, project: &str) -> bool {
-        match self {
-            Audience::Operator => true,
-            Audience::Project(own) => own == project,
-            Audience::Stranger => false,
-        }
-    }
-}
 
 /// One message.
 #[derive(Debug, Default, Serialize)]
@@ -72,34 +39,30 @@ impl News {
         News { changed: [name.to_owned()].into(), ..News::default() }
     }
 
-    pub(crate) fn add(&mut self, audience: &Audience, batch: &Batch, events: Vec<Draft>) {
+    pub(crate) fn add_changes(&mut self, audience: &Audience, reader: &Reader<'_>, batch: &Batch) {
         for event in &batch.events {
-            self.add_change(audience, event);
+            self.add_change(audience, reader, event);
         }
+    }
+
+    pub(crate) fn add_events(&mut self, audience: &Audience, events: Vec<Draft>) {
         self.events.extend(events.into_iter().filter_map(|draft| shown(audience, draft)));
         let too_many = self.events.len().saturating_sub(EVENTS_MAX);
         self.missed += self.events.drain(..too_many).count() as u64;
     }
 
-    fn add_change(&mut self, audience: &Audience, Event { key, entry }: &Event) {
+    fn add_change(&mut self, audience: &Audience, reader: &Reader<'_>, event @ Event { key, entry }: &Event) {
         let Some(table) = records::table_of(key.as_bytes()) else { return };
         if [Server::TABLE, DeletedServer::TABLE, Action::TABLE].contains(&table.prefix) {
             let project = entry.as_ref().and_then(|entry| project_of_server(table, entry));
-            if project.is_some_and(|project| audience.hears_of(&project)) {
+            if project.is_some_and(|project| audience.hears_of_project(&project)) {
                 let text = key.to_text();
                 let id = text[table.prefix.len()..].split('/').next().filter(|_| self.changed.len() < SERVERS_MAX);
                 self.changed.extend(["server".to_owned(), format!("server/{}", id.unwrap_or("*"))]);
             }
-            return;
+        } else if audience.hears_of(reader, table, event) {
+            self.changed.insert(table.name.to_owned());
         }
-        let is_own =
-            || entry.as_ref().and_then(|entry| project_of(table, entry)).is_none_or(|it| audience.hears_of(&it));
-        let is_heard = match audience {
-            Audience::Operator => true,
-            Audience::Project(_) => SHARED.contains(&table.name) || (OWN.contains(&table.name) && is_own()),
-            Audience::Stranger => false,
-        };
-        self.changed.extend(is_heard.then(|| table.name.to_owned()));
     }
 }
 
@@ -111,13 +74,9 @@ fn project_of_server(table: &Table, entry: &Entry) -> Option<String> {
     })
 }
 
-fn project_of(table: &Table, entry: &Entry) -> Option<String> {
-    (table.data)(entry.record()?).into_iter().find(|(name, _)| *name == "project_id")?.1
-}
-
 fn shown(audience: &Audience, Draft { kind, subject, at, mut data }: Draft) -> Option<Value> {
     if *audience != Audience::Operator {
-        let is_own = audience.hears_of(data.get("project_id")?.as_str()?);
+        let is_own = audience.hears_of_project(data.get("project_id")?.as_str()?);
         (is_own && TENANTS_EVENTS.iter().any(|start| kind.starts_with(start))).then_some(())?;
         data.retain(|name, _| TENANTS_FACTS.contains(&name.as_str()));
     }
@@ -129,13 +88,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_that_tenants_hear_of_exist() {
-        let all: Vec<_> = records::tables().map(|table| table.name).collect();
-        let missing: Vec<_> = SHARED.iter().chain(&OWN).filter(|name| !all.contains(name)).collect();
-        assert!(missing.is_empty(), "{missing:?} among {all:?}");
-    }
-
-    #[test]
     fn message_keeps_the_newest_events_and_counts_the_rest() {
         let draft = |at| Draft {
             kind: "x".into(),
@@ -143,8 +95,8 @@ mod tests {
             at: world::Wall::from_micros(at),
             data: <_>::default(),
         };
-        let (mut news, batch) = (News::default(), Batch { revision: <_>::default(), events: Vec::new() });
-        news.add(&Audience::Operator, &batch, (0..500).map(draft).collect());
+        let mut news = News::default();
+        news.add_events(&Audience::Operator, (0..500).map(draft).collect());
         assert_eq!((news.events.len(), news.missed, &news.events[0]["at_us"]), (EVENTS_MAX, 450, &json!(450)));
     }
 }

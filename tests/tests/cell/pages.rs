@@ -1,8 +1,9 @@
 //! The console without a browser: who is let in, what each is told, and where that ends.
 
 use std::io::{BufRead, BufReader, Write};
+use std::time::Duration;
 
-use cell_tests::{Answer, Cell, Client};
+use cell_tests::{Answer, Cell, Client, until};
 use serde_json::{Value, json};
 
 /// What a page sends, with its cookie.
@@ -146,6 +147,50 @@ fn tenant_is_told_of_its_own_and_of_no_node() {
     admin.delete(&grant).is(204);
     assert!(told.take(5).count() < 5, "the stream ends with the role");
     tab.get("/console/session").is(401);
+}
+
+#[test]
+fn keys_quotas_roles_and_volumes_of_others_are_not_told() {
+    let cell = Cell::start(1);
+    let ((own, tab, own_grant), (other, _, other_grant)) = (tenant(&cell, "a", "member"), tenant(&cell, "b", "member"));
+    let admin = cell.admin();
+    let reader = admin.get("/identity/v3/roles?name=reader").text("/roles/0/id");
+    let changes = |client: &Client, grant: &str| {
+        let (assigned, _) = grant.rsplit_once('/').expect("a role at its end");
+        let project = grant.split('/').nth(4).expect("a project");
+        let key = json!({ "keypair": { "name": "key" } });
+        assert!(client.post("/compute/v2.1/os-keypairs", &key).status < 300);
+        let server = client.create("it");
+        client.reaches(&server, "ACTIVE");
+        let volume = client.post("/volume/v3/volumes", &json!({ "volume": { "size": 1 } })).is(202).text("/volume/id");
+        until("the volume is attached", Duration::from_secs(30), || {
+            let asked = json!({ "volumeAttachment": { "volumeId": volume } });
+            let answer = client.post(&format!("/compute/v2.1/servers/{server}/os-volume_attachments"), &asked);
+            if answer.status < 300 { Ok(()) } else { Err(answer.body.to_string()) }
+        });
+        for (path, body, status) in [
+            (format!("/compute/v2.1/os-quota-sets/{project}"), Some(json!({ "quota_set": { "cores": 7 } })), 200),
+            (format!("/network/v2.0/quotas/{project}"), Some(json!({ "quota": { "router": 7 } })), 200),
+            (format!("{assigned}/{reader}"), None, 204),
+        ] {
+            admin.ask("PUT", &path, body.as_ref()).expect("an answer").is(status);
+        }
+    };
+    let mut told = tab.listens(&cell);
+    let mut heard_up_to = |flavor: &str| {
+        let flavor = json!({ "flavor": { "name": flavor, "ram": 64, "vcpus": 1, "disk": 1 } });
+        admin.post("/compute/v2.1/flavors", &flavor).is(200);
+        let mut heard = String::new();
+        while !heard.contains(r#""flavor""#) {
+            heard += &told.next().expect("it goes on");
+        }
+        let tables = ["key pair", "volume", "attachment of a volume", "quota", "network quota", "role assignment"];
+        tables.map(|table| heard.contains(&format!("\"{table}\"")))
+    };
+    changes(&other, &other_grant);
+    assert_eq!(heard_up_to("first"), [false; 6]);
+    changes(&own, &own_grant);
+    assert_eq!(heard_up_to("second"), [true; 6]);
 }
 
 #[test]

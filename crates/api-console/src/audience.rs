@@ -1,0 +1,110 @@
+//! Who listens to a stream, and which changes in the store are theirs to hear of.
+
+use store::{Entry, Event, Reader, Record, Table};
+use volumes::Volume;
+
+use crate::visitor::Visitor;
+
+/// How the tenants who hear of a record are found.
+#[derive(Clone, Copy)]
+enum Whose {
+    /// Projects may share it, so all hear.
+    Anybodys,
+    /// Its events name its project. Of a removed one that is not known any more, and all hear.
+    InFacts,
+    /// A part of its key is the id of its project or user.
+    InKey,
+    /// Its key is the id of a volume.
+    OfVolume,
+    /// The same as [`Whose::InKey`], but one that is inherited may concern any project.
+    Assignment,
+}
+
+/// The tables, by name, that tenants hear of besides those of servers.
+const TABLES: [(&str, Whose); 14] = [
+    ("image", Whose::Anybodys),
+    ("flavor", Whose::Anybodys),
+    ("network", Whose::Anybodys),
+    ("subnet", Whose::Anybodys),
+    ("volume", Whose::InFacts),
+    ("router", Whose::InFacts),
+    ("security group", Whose::InFacts),
+    ("floating IP", Whose::InFacts),
+    ("key pair", Whose::InKey),
+    ("quota", Whose::InKey),
+    ("network quota", Whose::InKey),
+    ("project", Whose::InKey),
+    ("attachment of a volume", Whose::OfVolume),
+    ("role assignment", Whose::Assignment),
+];
+
+/// Who listens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Audience {
+    Operator,
+    /// Who may read everything in a project; both by their ids.
+    Tenant {
+        project: String,
+        user: String,
+    },
+    /// Who may not even that.
+    Stranger,
+}
+
+impl Audience {
+    pub(crate) fn of(Visitor { caller, operator, .. }: &Visitor) -> Audience {
+        match caller.project() {
+            _ if operator.is_some() => Audience::Operator,
+            Ok(project) if caller.may_see(project) && caller.access_rules.is_empty() => {
+                Audience::Tenant { project: project.to_string(), user: caller.user_id.to_string() }
+            }
+            Ok(_) | Err(_) => Audience::Stranger,
+        }
+    }
+
+    pub(crate) fn hears_of_project(&self, id: &str) -> bool {
+        match self {
+            Audience::Operator => true,
+            Audience::Tenant { project, .. } => project == id,
+            Audience::Stranger => false,
+        }
+    }
+
+    /// Whether it is told that `table` has changed, when `event` is that change.
+    pub(crate) fn hears_of(&self, reader: &Reader<'_>, table: &Table, Event { key, entry }: &Event) -> bool {
+        let Audience::Tenant { project, user } = self else { return *self == Audience::Operator };
+        let Some((_, whose)) = TABLES.iter().find(|(name, _)| *name == table.name) else { return false };
+        let key = key.to_text();
+        let id = &key[table.prefix.len()..];
+        let is_in_key = || id.split('/').any(|part| part == project || part == user);
+        match whose {
+            Whose::Anybodys => true,
+            Whose::InFacts => entry.as_ref().and_then(|it| project_in_facts(table, it)).is_none_or(|it| it == *project),
+            Whose::InKey => is_in_key(),
+            // If the volume is gone too, that is told.
+            Whose::OfVolume => project_of_volume(reader, id).is_some_and(|it| it == *project),
+            Whose::Assignment => is_in_key() || id.split('/').any(|part| part.starts_with("projects-")),
+        }
+    }
+}
+
+fn project_in_facts(table: &Table, entry: &Entry) -> Option<String> {
+    (table.data)(entry.record()?).into_iter().find(|(name, _)| *name == "project_id")?.1
+}
+
+fn project_of_volume(reader: &Reader<'_>, id: &str) -> Option<String> {
+    Some(Volume::decode_entry(reader.entry(&Volume::key_of(id))?).ok()?.0.project.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_exist_and_those_found_by_facts_name_a_project() {
+        for (name, whose) in TABLES {
+            let table = records::tables().find(|table| table.name == name).expect(name);
+            assert!(!matches!(whose, Whose::InFacts) || (table.members)().contains(&"project_id"), "{name}");
+        }
+    }
+}
