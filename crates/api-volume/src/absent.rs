@@ -9,11 +9,13 @@ use crate::common::Who;
 use crate::{BlockStorage, fault};
 
 /// Paths of lists, and their names in the answers.
-const LISTS: [(&str, &str); 7] = [
+const LISTS: [(&str, &str); 9] = [
     ("/groups", "groups"),
     ("/groups/detail", "groups"),
     ("/group_snapshots", "group_snapshots"),
     ("/group_snapshots/detail", "group_snapshots"),
+    ("/group_types", "group_types"),
+    ("/consistencygroups", "consistencygroups"),
     ("/consistencygroups/detail", "consistencygroups"),
     ("/messages", "messages"),
     ("/clusters", "clusters"),

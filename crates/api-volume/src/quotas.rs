@@ -19,7 +19,7 @@ use store::{DecodeError, Reader};
 use volumes::kind;
 use volumes::volume::{GIGABYTES, PER_VOLUME, SNAPSHOTS, VOLUMES, of_kind};
 
-use crate::common::{Cloud, Who, admin, flag, known, last};
+use crate::common::{Cloud, Who, admin, flag, last};
 use crate::kinds::Limit;
 use crate::{BlockStorage, fault};
 
@@ -288,8 +288,10 @@ async fn update_class(
 struct LimitsParameters;
 
 impl Parameters for LimitsParameters {
-    const ALL: &'static [Param] =
-        &[Param::new("project_id", "The project, if it is another. For administrators, since 3.39.")];
+    const ALL: &'static [Param] = &[
+        Param::new("project_id", "The project, if it is another. For administrators, since 3.39."),
+        Param::new("tenant_id", "The same, as Cinder's own client spells it."),
+    ];
 }
 
 /// `GET /limits`: what a project may have, and what it has.
@@ -299,9 +301,9 @@ async fn limits(
     who: Who,
     Asked { pairs, .. }: Asked<LimitsParameters>,
 ) -> Result<Json<Value>, Fault> {
-    known::<LimitsParameters>(&pairs, cx.microversion)?;
     let own = who.project()?.as_str();
-    let asked = last(&pairs, "project_id").filter(|_| cx.microversion.at_least(3, 39) && who.is_admin());
+    let asked = last(&pairs, "project_id").or_else(|| last(&pairs, "tenant_id"));
+    let asked = asked.filter(|_| cx.microversion.at_least(3, 39) && who.is_admin());
     let project = asked.unwrap_or(own);
     let absolute = cloud.volumes.read(|reader| {
         let found = quota::in_force(reader, project)?;
