@@ -91,16 +91,21 @@ def create_application_credential(ann: Browser) -> None:
     ann.becomes(CREDENTIALS, CREDENTIAL, "member")
 
 
-def launch_instance(ann: Browser) -> None:
+def launch(ann: Browser, name: str, steps: dict[str, str], on_volume: bool) -> None:
     ann.open(INSTANCES)
     ann.press(".btn", "Launch Instance")
-    ann.fill(name=SERVER)
-    steps = {"Source": "tiny", "Flavor": FLAVOR, "Networks": NETWORK, "Security Groups": RULES, "Server Groups": GROUP}
-    for step, choice in steps.items():
+    ann.fill(name=name)
+    ann.press(".modal .nav a", "Source")
+    ann.press("[id='vol-create']", "Yes" if on_volume else "No")
+    for step, choice in ({"Source": "tiny", "Flavor": FLAVOR, "Networks": NETWORK} | steps).items():
         ann.press(".modal .nav a", step)
         ann.take(choice, ".transfer-available tr", "button")
     ann.submit("Launch Instance")
-    ann.becomes(INSTANCES, SERVER, "Running")
+    ann.becomes(INSTANCES, name, "Running")
+
+
+def launch_instance(ann: Browser) -> None:
+    launch(ann, SERVER, {"Security Groups": RULES, "Server Groups": GROUP}, on_volume=True)
 
 
 def see_quota(ann: Browser) -> None:
@@ -119,14 +124,14 @@ def see_instance(ann: Browser) -> None:
     ann.says("login:")
 
 
-def change(action: str, state: str, then: str, asked: bool = False) -> Callable[[Browser], None]:
+def change(action: str, state: str, then: str, asked: bool = False, name: str = SERVER) -> Callable[[Browser], None]:
     """An action on the instance, after which its row says this state and offers that action. Some are asked about first."""
 
     def do(ann: Browser) -> None:
         ann.open(INSTANCES)
-        (ann.act if asked else ann.choose)(SERVER, action)
+        (ann.act if asked else ann.choose)(name, action)
         ann.is_well()
-        ann.becomes(INSTANCES, SERVER, state, then)
+        ann.becomes(INSTANCES, name, state, then)
 
     return do
 

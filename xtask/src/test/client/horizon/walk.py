@@ -18,6 +18,7 @@ from pathlib import Path
 import yaml
 
 import administrator
+import changes
 import member
 from browser import Browser
 
@@ -58,13 +59,14 @@ def main(url: str, clouds: str, pictures: str) -> int:
         afternoon.go("admin", admin, {"log in": lambda admin: admin.login(auth["username"], auth["password"])})
         afternoon.go("admin", admin, administrator.PREPARES)
         afternoon.go("ann", ann, {"log in": lambda ann: ann.login(administrator.USER, administrator.FIRST_PASSWORD)})
-        afternoon.go("ann", ann, member.MAKES | member.USES)
+        afternoon.go("ann", ann, member.MAKES | member.USES | changes.OF_THE_OWNER)
+        afternoon.go("admin", admin, changes.OF_THE_ADMINISTRATOR)
         # There is something on them now.
         for who, browser in (("ann", ann), ("admin", admin)):
             afternoon.go(who, browser, found := pages(browser))
             if not found:
                 raise AssertionError(f"{who} has no menus")
-        afternoon.go("ann", ann, member.CLEARS)
+        afternoon.go("ann", ann, changes.CLEARS | member.CLEARS)
         afternoon.go("admin", admin, administrator.CLEARS)
     print(f"{afternoon.tried - afternoon.failed} passed, {afternoon.failed} failed")
     return int(afternoon.failed > 0)
