@@ -93,7 +93,7 @@ fn project_in_facts(table: &Table, entry: &Entry) -> Option<String> {
 }
 
 fn project_of_volume(reader: &Reader<'_>, id: &str) -> Option<String> {
-    Some(Volume::decode_entry(reader.entry(&Volume::key_of(id))?).ok()?.0.project.to_string())
+    Some(Volume::decode_entry(reader.entry(&Volume::key_of(&id))?).ok()?.0.project.to_string())
 }
 
 #[cfg(test)]

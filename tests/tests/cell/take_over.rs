@@ -36,31 +36,26 @@ fn cell_of_two() -> (Cell, Crew) {
 }
 
 #[test]
-fn retry_reaches_the_coordinator_that_has_the_operation() {
-    // Left alone, an operation pauses for five seconds after each of most of these.
-    const FAILURES: u64 = 20;
-    let (cell, mut crew) = cell_of_two();
+fn retry_is_passed_to_the_coordinator_of_the_operation() {
+    let (cell, crew) = cell_of_two();
     let admin = cell.admin();
-    let servers: Vec<String> = (0..SERVERS).map(|number| admin.create(&format!("s-{number}"))).collect();
-    for server in &servers {
-        admin.reaches(server, "ACTIVE");
-    }
-    crew.kill("agents");
-    for server in &servers {
+    crew.signal("agents", Signal::STOP);
+    // Commands ask the first coordinator by name.
+    let id = until("the other one has an operation", WITHIN, || {
+        let server = admin.create("held");
+        let work = cell.try_operator(&["work", "show", &server])?["work"].clone();
+        if work["owner"] == "two" {
+            return Ok(server);
+        }
         admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
-    }
-    let all = until("each operation has an owner", WITHIN, || match works(&cell)? {
-        all if owned_by(&all, "one").len() + owned_by(&all, "two").len() == SERVERS => Ok(all),
-        all => Err(format!("{all:?}")),
+        Err(work.to_string())
     });
-    for work in ["one", "two"].into_iter().filter_map(|owner| owned_by(&all, owner).pop()) {
-        let id = work["id"].as_str().expect("an id");
-        until("it is tried as often as that is asked for", WITHIN, || {
-            cell.operator(&["work", "retry", id]);
-            let shown = cell.operator(&["work", "show", id]);
-            if shown["work"]["failures"].as_u64() >= Some(FAILURES) { Ok(()) } else { Err(shown.to_string()) }
-        });
-    }
+    cell.operator(&["work", "retry", &id]);
+    crew.signal("two", Signal::STOP);
+    assert!(cell.try_operator(&["work", "retry", &id]).is_err(), "nobody else says that it is done");
+    crew.signal("two", Signal::CONT);
+    crew.signal("agents", Signal::CONT);
+    admin.reaches(&id, "ACTIVE");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! [`wide`] operations need more than one transaction can do.
 
 mod others;
+mod retry;
 mod wide;
 
 use async_trait::async_trait;

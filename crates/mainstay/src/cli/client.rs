@@ -16,7 +16,7 @@ use crate::home::Home;
 
 /// Calls with the certificate of a home's operator.
 pub struct Operator {
-    peers: TlsPeers,
+    peers: Arc<TlsPeers>,
     ring: Arc<Ring>,
 }
 

@@ -1,0 +1,61 @@
+//! An operator does not wait for the next attempt of a step that keeps failing.
+
+use super::*;
+
+struct Failing;
+
+#[async_trait]
+impl Step<()> for Failing {
+    fn name(&self) -> &'static str {
+        "failing"
+    }
+
+    fn effect(&self) -> Effect {
+        Effect::Store
+    }
+
+    async fn run(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
+        Err(StepError::Retry { reason: "not yet".to_owned(), unknown: false })
+    }
+
+    async fn undo(&self, _: &StepCx, _: &mut ()) -> Result<Advance, StepError> {
+        Ok(Advance::nothing())
+    }
+}
+
+#[test]
+fn retry_ends_the_pause_between_two_attempts() {
+    const MOMENT: Duration = Duration::from_millis(10);
+    world_sim::run(async {
+        let world = world_sim::world();
+        let store: Arc<dyn Store> = Arc::new(store::memory::open(&world));
+        let view = View::open(&world, Arc::clone(&store), Vec::new()).await.unwrap();
+        let (ring, peers) = (Ring::new(&world, "test"), Arc::new(Nobody) as Arc<dyn Peers>);
+        let workflows = vec![Workflow::new("test", 1, 1, vec![Box::new(Failing) as Box<dyn Step<()>>], Ending)];
+        let options = Options { owner: NAME.to_owned(), concurrent: 8 };
+        let coordinator = Coordinator::start(&view, &ring, &peers, &Directory::new(), workflows, options);
+        world.sleep(BOUND).await;
+
+        let (id, life) = (WorkId::from_uuid(Uuid::from_u128(1)), coordinator.life().expect("it has its name"));
+        let (subject, owner) = ("it".to_owned(), NAME.to_owned());
+        let (input, generation, budget) = (bytes::Bytes::new(), store::Generation::FIRST, BOUND * 10);
+        let accept = Accept { id, kind: "test", version: 1, subject, input, budget, owner, life, generation };
+        let mut txn = Txn::new();
+        accept.begin(&Cx::root(&ring, None, world.now() + BOUND), &mut txn);
+        store.commit(txn).await.unwrap();
+        world.sleep(BOUND).await;
+
+        let failures = || coordinator.attempt(id).expect("it is under way").failures;
+        let before = failures() + 1;
+        while failures() < before {
+            world.sleep(MOMENT).await;
+        }
+        world.sleep(MOMENT * 10).await;
+        assert_eq!(failures(), before, "by now it pauses for seconds");
+        for asked in 1..=10 {
+            coordinator.retry(id);
+            world.sleep(MOMENT).await;
+            assert_eq!(failures(), before + asked);
+        }
+    });
+}
