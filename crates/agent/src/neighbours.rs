@@ -76,12 +76,18 @@ impl Memory {
     }
 
     async fn write(&self, world: &World) {
+        let mut written: Vec<Bytes> = self.nodes.lock().values().cloned().collect();
         loop {
             self.news.notified().await;
             world.sleep(GATHER).await;
-            match self.log.rewrite(self.gather()).await {
+            let known = self.gather();
+            if known == written {
+                continue;
+            }
+            match self.log.rewrite(known.clone()).await {
+                Ok(()) => written = known,
                 // Without room the old ones stand until there is more to keep.
-                Ok(()) | Err(DiskError::Full { .. }) => {}
+                Err(DiskError::Full { .. }) => {}
                 Err(error @ DiskError::Failed { .. }) => {
                     tracing::warn!(%error, "what nodes know of others is not kept for the next boot");
                     return;

@@ -5,8 +5,9 @@ use std::time::Duration;
 use cell_tests::{Cell, unchanged, written_bytes};
 
 const NODES: usize = 50;
-/// Without a byte for so long the cell counts as settled.
-const SETTLED: Duration = Duration::from_secs(3);
+/// Without a byte for so long the cell counts as settled. Agents gather news of other nodes for ten seconds before they write it.
+const SETTLED: Duration = Duration::from_secs(12);
+const SLACK: Duration = Duration::from_secs(3);
 const WATCHED: Duration = Duration::from_secs(20);
 
 #[test]
@@ -19,6 +20,6 @@ fn an_idle_cell_with_50_nodes_writes_nothing() {
     let written = || pids.map(written_bytes);
     assert!(written().iter().all(|bytes| *bytes > 0), "both have written something by now");
     unchanged("the cell settles", SETTLED, Duration::from_secs(60), written);
-    unchanged("nothing is written", WATCHED, WATCHED + SETTLED, written);
+    unchanged("nothing is written", WATCHED, WATCHED + SLACK, written);
     admin.show(&server).is(200);
 }
