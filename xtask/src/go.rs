@@ -37,7 +37,8 @@ fn build_one(dir: &Path, program: &Program) -> anyhow::Result<()> {
     let go = |args: &[&str]| run::output(run::command("go").current_dir(&work).args(args)).map(drop);
     go(&["mod", "init", "programs"])?;
     go(&["get", program.module])?;
-    go(&["build", "-ldflags=-s -w", "-o", "program", program.package])?;
+    // The program may need modules that the root package of its own does not.
+    go(&["build", "-mod=mod", "-ldflags=-s -w", "-o", "program", program.package])?;
     fs::rename(work.join("program"), dir.join(program.name))?;
     Ok(fs::remove_dir_all(&work)?)
 }
