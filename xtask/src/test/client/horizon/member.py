@@ -97,6 +97,8 @@ def launch(ann: Browser, name: str, steps: dict[str, str], on_volume: bool) -> N
     ann.fill(name=name)
     ann.press(".modal .nav a", "Source")
     ann.press("[id='vol-create']", "Yes" if on_volume else "No")
+    if on_volume:
+        ann.press("[ng-model$='vol_delete_on_instance_delete']", "Yes")
     for step, choice in ({"Source": "tiny", "Flavor": FLAVOR, "Networks": NETWORK} | steps).items():
         ann.press(".modal .nav a", step)
         ann.take(choice, ".transfer-available tr", "button")
