@@ -52,11 +52,13 @@ fn main() -> ExitCode {
     let extent = Extent { pairs_max: args.pairs, seed: args.seed, threads, planted: args.plant };
     let begun = begin();
     let mut lines = Vec::new();
-    for script in Script::all().filter(|script| args.script.is_none_or(|only| only == *script)) {
+    let scripts: Vec<Script> = Script::all().filter(|script| args.script.is_none_or(|only| only == *script)).collect();
+    // The later ones are the harder ones: what is wrong there should not wait for all the others.
+    for script in scripts.into_iter().rev() {
         let line = sweep::sweep(script, extent);
         eprintln!("{:<19} {:>6} runs, {} findings", script.name(), line.runs, line.findings.len());
         line.findings.iter().for_each(|finding| println!("  {finding}"));
-        lines.push(line);
+        lines.insert(0, line);
     }
     println!("\n{}", Table(&lines));
     let uncovered = if args.script.is_none() { uncovered(&lines) } else { Vec::new() };
