@@ -216,7 +216,10 @@ impl Change {
         };
         let (server, last) = (it(cell)?, disks::all::<Migration>(cell).pop());
         let is_anew = !matches!(self, Change::Rebuild | Change::RebuildVolume | Change::Unrescue) || server.run > 1;
+        // Else late news of the run that has received it would show it as running.
+        let knows_its_run = self != Change::Cold || server.run > 0;
         let is_so = server.state == state
+            && knows_its_run
             && is_anew
             && stage.is_none_or(|stage| last.as_ref().is_some_and(|it| it.stage == stage));
         (!is_so).then(|| format!("the server is {} in run {}, after {last:?}", server.vm_state(), server.run))

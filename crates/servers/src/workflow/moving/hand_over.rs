@@ -95,6 +95,8 @@ fn server(reader: &Reader<'_>, moving: Moving, state: &MoveState, now: Wall, txn
         migration.remains = server.node.map(|node| Remains { node, below: migration.seat, volumes: carried(state) });
     }
     common::stands(&mut next, state.guest_state, state.run);
+    // Of a guest that stays off no run is told. Late news of the one that has received it must not count as a start.
+    next.run = next.run.max(state.received_run);
     if migration.awaits_confirmation && !is_revert {
         common::enter(&mut next, VmState::Resized);
     }

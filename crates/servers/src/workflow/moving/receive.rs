@@ -94,7 +94,10 @@ impl Step<MoveState> for Receive {
             }
             let order = self.order(cx, &moving, state).await?;
             let reception = match common::order(&self.0, cx, &state.to, order).await? {
-                OrderOutcome::Done(response) => response.reception.unwrap_or_default(),
+                OrderOutcome::Done(response) => {
+                    state.received_run = response.run;
+                    response.reception.unwrap_or_default()
+                }
                 OrderOutcome::Away(reason) if cx.maybe_sent => return Err(StepError::fatal(reason)),
                 OrderOutcome::Refused(reason) | OrderOutcome::Away(reason) => {
                     return Err(StepError::Failed { reason, clean: true, resume: Some(0) });
