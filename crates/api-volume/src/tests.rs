@@ -1,6 +1,7 @@
 //! The family as clients meet it, beside that of images, over the memory store.
 
 mod backups;
+mod dashboards;
 mod encryption;
 mod transfers;
 
@@ -297,27 +298,6 @@ async fn volume_is_made_shown_changed_and_deleted() {
     cloud.get(BLUE, &path).await.is(404);
     let limits = cloud.get(BLUE, "limits").await.is(200)["limits"]["absolute"].clone();
     assert_eq!((&limits["totalVolumesUsed"], &limits["totalGigabytesUsed"]), (&json!(0), &json!(0)));
-}
-
-#[tokio::test]
-async fn limits_of_another_project_are_for_administrators() {
-    let cloud = Cloud::new().await;
-    cloud.volume(BLUE, "one", json!({})).await;
-    for name in ["project_id", "tenant_id"] {
-        for (who, used) in [(ADMIN, 1), (BLUE, 1), (RED, 0)] {
-            let limits = cloud.get(who, &format!("limits?{name}=blue&unknown=1")).await.is(200);
-            assert_eq!(limits["limits"]["absolute"]["totalVolumesUsed"], used, "{who}, {name}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn what_cannot_be_made_is_listed_as_none() {
-    let cloud = Cloud::new().await;
-    for (path, _) in crate::absent::REFUSED {
-        let name = path.trim_start_matches('/');
-        assert_eq!(cloud.get(ADMIN, name).await.is(200)[name], json!([]), "{name}");
-    }
 }
 
 #[tokio::test]
