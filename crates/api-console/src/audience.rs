@@ -1,6 +1,6 @@
 //! Who listens to a stream, and which changes in the store are theirs to hear of.
 
-use store::{Entry, Event, Reader, Record, Table};
+use store::{Entry, Event, Reader, Table};
 use volumes::Volume;
 
 use crate::visitor::Visitor;
@@ -93,7 +93,7 @@ fn project_in_facts(table: &Table, entry: &Entry) -> Option<String> {
 }
 
 fn project_of_volume(reader: &Reader<'_>, id: &str) -> Option<String> {
-    Some(Volume::decode_entry(reader.entry(&Volume::key_of(&id))?).ok()?.0.project.to_string())
+    Some(reader.get::<Volume>(&id).ok()??.0.project.to_string())
 }
 
 #[cfg(test)]
