@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cell_tests::{Cell, Crew, Signal, timed, until};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const WITHIN: Duration = Duration::from_secs(30);
 const SERVERS: usize = 6;
@@ -39,6 +39,10 @@ fn cell_of_two() -> (Cell, Crew) {
 fn retry_is_passed_to_the_coordinator_of_the_operation() {
     let (cell, crew) = cell_of_two();
     let admin = cell.admin();
+    // Which coordinator gets an operation is drawn, so any number of servers may be needed.
+    let unlimited = json!({ "quota_set": { "instances": -1, "cores": -1, "ram": -1 } });
+    let quota = format!("/compute/v2.1/os-quota-sets/{}", admin.project);
+    admin.ask("PUT", &quota, Some(&unlimited)).expect("an answer").is(200);
     crew.signal("agents", Signal::STOP);
     // Commands ask the first coordinator by name.
     let id = until("the other one has an operation", WITHIN, || {
