@@ -281,12 +281,14 @@ impl Images {
         body: Body,
     ) -> Result<Image, IngestError> {
         let within = self.limits.upload_span_max;
-        let (receiving, lost) = (pin!(self.receive(claim, body)), pin!(self.lost(claim)));
-        let received = self.world.timeout(within, select(receiving, lost)).await;
-        let (received, mut measured) = match received.map_err(|_| IngestError::Slow { within })? {
-            Either::Left((received, _)) => received?,
-            Either::Right(((), _)) => return Err(IngestError::Gone),
+        let receiving = async {
+            match select(pin!(self.receive(claim, body)), pin!(self.lost(claim))).await {
+                Either::Left((received, _)) => received,
+                Either::Right(((), _)) => Err(IngestError::Gone),
+            }
         };
+        let received = self.world.timeout(within, receiving).await;
+        let (received, mut measured) = received.map_err(|_| IngestError::Slow { within })??;
         let checked = match announced {
             Some(expected) if expected != received.size_bytes => {
                 Err(IngestError::Length { expected, received: received.size_bytes })

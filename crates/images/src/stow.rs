@@ -163,7 +163,9 @@ impl Images {
         let is_in_use = self.among.bucket().as_ref() == Some(&closed.bucket);
         let needed = self.view.read(|reader| {
             let is_named = reader.keys_by(BY_BLOB, &closed.hash.to_string()).next().is_some();
-            is_named && (is_in_use || holders_of(reader, closed.hash).is_empty())
+            // The blob may have been written anew while this object was closed.
+            let is_replaced = Object::whole(reader, closed.hash, &closed.bucket).is_some();
+            is_named && !is_replaced && (is_in_use || holders_of(reader, closed.hash).is_empty())
         });
         if needed.await? {
             self.turn(&closed, Some(ObjectState::Whole)).await?;

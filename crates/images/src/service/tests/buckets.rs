@@ -108,8 +108,9 @@ async fn what_a_dead_service_left_in_the_bucket_is_removed() {
     let (id, hash) = active(&a).await;
     let there = objects(&a).await;
     assert_eq!(there.iter().map(|object| object.state).collect::<Vec<_>>(), [ObjectState::Whole]);
-    // As if it had been killed while it wrote another copy, and while it removed one.
-    for (name, state) in [("half", ObjectState::Arriving), ("old", ObjectState::Leaving)] {
+    // As if it had been killed while it wrote another copy, while it doubted one, and while it removed one.
+    let left = [("half", ObjectState::Arriving), ("closed", ObjectState::Closed), ("old", ObjectState::Leaving)];
+    for (name, state) in left {
         let object = Object { name: name.into(), run: "an earlier one".into(), state, ..there[0].clone() };
         let files = hub.buckets.open(BUCKET).unwrap();
         files.put_opts(&object.path(), "left".into(), object_store::PutOptions::default()).await.unwrap();
