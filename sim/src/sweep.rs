@@ -13,6 +13,7 @@
 //! Nobody lists the places: a step that is added to a workflow is swept because it does something, and a workflow that is
 //! added without a script is named as not covered.
 
+pub mod coverage;
 pub mod report;
 pub mod script;
 pub mod trial;

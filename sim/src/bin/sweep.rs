@@ -6,15 +6,15 @@ use std::time::Instant;
 use clap::Parser;
 use planted::Bug;
 use sim::sweep::trial::{self, Strike};
-use sim::sweep::{self, Extent, Line, Script, Table};
+use sim::sweep::{self, Extent, Line, Script, Table, coverage};
 
 /// Every workflow, harmed at every boundary between effects.
 #[derive(Parser)]
 #[command(name = "cargo xtask sweep", bin_name = "cargo xtask sweep")]
 struct Args {
-    /// This case alone.
-    #[arg(long, value_parser = script)]
-    script: Option<Script>,
+    /// These cases alone, with commas between.
+    #[arg(long, value_parser = script, value_delimiter = ',')]
+    script: Vec<Script>,
     /// Pairs of each kind that are run for each case, at most; all by default.
     #[arg(long, default_value_t = usize::MAX)]
     pairs: usize,
@@ -44,7 +44,11 @@ fn bug(name: &str) -> Result<Bug, String> {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if let (Some(strikes), Some(script)) = (&args.strikes, args.script) {
+    if let Some(strikes) = &args.strikes {
+        let [script] = args.script[..] else {
+            eprintln!("--strikes is about one case");
+            return ExitCode::FAILURE;
+        };
         let _planted = planted::plant(args.plant);
         return once(script, args.seed, strikes);
     }
@@ -52,7 +56,8 @@ fn main() -> ExitCode {
     let extent = Extent { pairs_max: args.pairs, seed: args.seed, threads, planted: args.plant };
     let begun = begin();
     let mut lines = Vec::new();
-    let scripts: Vec<Script> = Script::all().filter(|script| args.script.is_none_or(|only| only == *script)).collect();
+    let is_whole = args.script.is_empty();
+    let scripts: Vec<Script> = Script::all().filter(|script| is_whole || args.script.contains(script)).collect();
     // The later ones are the harder ones: what is wrong there should not wait for all the others.
     for script in scripts.into_iter().rev() {
         let line = sweep::sweep(script, extent);
@@ -61,30 +66,12 @@ fn main() -> ExitCode {
         lines.insert(0, line);
     }
     println!("\n{}", Table(&lines));
-    let uncovered = if args.script.is_none() { uncovered(&lines) } else { Vec::new() };
-    uncovered.iter().for_each(|what| println!("not covered: {what}"));
+    let gaps = if is_whole { coverage::gaps(&lines) } else { Vec::new() };
+    gaps.iter().for_each(|gap| println!("{gap}"));
     let runs: usize = lines.iter().map(|line| line.runs).sum();
     let minutes = begun.elapsed().as_secs_f64() / 60.0;
     println!("{runs} runs in {minutes:.1} minutes, {:.0} a minute", runs as f64 / minutes);
-    if lines.iter().all(Line::is_clean) && uncovered.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// What no script brought about: workflows that never ran, and steps that were never undone though they can be.
-fn uncovered(lines: &[Line]) -> Vec<String> {
-    let mut missing = Vec::new();
-    for workflow in sweep::script::workflows() {
-        if !lines.iter().any(|line| line.kinds.contains(workflow.kind)) {
-            missing.push(format!("the workflow {} (no script brings it about)", workflow.kind));
-        }
-        // The last step ends the work in its own commit: it is never done and then undone.
-        let steps = workflow.step_names();
-        for (number, name) in steps.iter().enumerate().take(workflow.no_return.min(steps.len() - 1)) {
-            if !lines.iter().any(|line| line.undone_steps.contains(&(workflow.kind.to_owned(), number))) {
-                missing.push(format!("the undo of the step {name:?} of {}", workflow.kind));
-            }
-        }
-    }
-    missing
+    if lines.iter().all(Line::is_clean) && gaps.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn once(script: Script, seed: u64, strikes: &[Strike]) -> ExitCode {

@@ -126,9 +126,9 @@ impl Script {
                 disks::ask_of(cell, oracle, "first", Ask::Attach).await;
                 let _checked_at_the_end = trial::ends(cell).await;
             }
-            Script::MoveToPool | Script::MoveToDisk => {
+            Script::MoveToPool | Script::MoveToDisk | Script::MoveToFullDisk => {
                 create(cell, oracle, "it").await;
-                disks::make_to_move(cell, self == Script::MoveToDisk).await;
+                disks::make_to_move(cell, self != Script::MoveToPool).await;
                 let _checked_at_the_end = trial::ends(cell).await;
                 for first in [Ask::Attach, Ask::Detach] {
                     disks::ask(cell, oracle, first).await;
@@ -236,6 +236,7 @@ impl Script {
             Script::MoveToPool | Script::MoveToDisk if !disks::is_so(cell, Ask::Move) => {
                 Some("the volume is where it was".to_owned())
             }
+            Script::MoveToFullDisk if !disks::has_stayed(cell) => Some("the volume was not turned away".to_owned()),
             Script::Copy if !disks::is_so(cell, Ask::Snapshot) => Some("there is no snapshot".to_owned()),
             Script::CopyAlone if !disks::is_so(cell, Ask::Clone) => Some("there is no copy".to_owned()),
             Script::Upload | Script::UploadUnmade if !has_own_image(cell) => {
@@ -294,6 +295,7 @@ impl Script {
             | Script::AttachFromBorrower
             | Script::MoveToPool
             | Script::MoveToDisk
+            | Script::MoveToFullDisk
             | Script::Attach
             | Script::AttachAgain
             | Script::Detach
@@ -335,6 +337,7 @@ impl Script {
                 disks::ask_of(cell, oracle, "first", Ask::Attach).await;
             }
             Script::MoveToPool | Script::MoveToDisk => disks::ask(cell, oracle, Ask::Move).await,
+            Script::MoveToFullDisk => disks::move_and_fill(cell, oracle).await,
             Script::Detach => disks::ask(cell, oracle, Ask::Detach).await,
             Script::Extend | Script::ExtendBorrowed => disks::ask(cell, oracle, Ask::Extend).await,
             Script::DeleteVolume => disks::ask(cell, oracle, Ask::Delete).await,

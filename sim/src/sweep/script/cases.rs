@@ -89,6 +89,8 @@ pub enum Script {
     MoveToPool,
     /// The other way.
     MoveToDisk,
+    /// The same, and another volume takes the room on that disk while the data is copied.
+    MoveToFullDisk,
     /// A snapshot is made of a volume that a server has.
     Copy,
     /// The same, and the server is deleted with its volume meanwhile.
@@ -125,7 +127,7 @@ impl Script {
         Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change))
     }
 
-    const PLAIN: [Script; 55] = [
+    const PLAIN: [Script; 56] = [
         Script::Boot,
         Script::BootWithoutRoom,
         Script::Delete,
@@ -168,6 +170,7 @@ impl Script {
         Script::AttachFromBorrower,
         Script::MoveToPool,
         Script::MoveToDisk,
+        Script::MoveToFullDisk,
         Script::Copy,
         Script::DeleteDuringCopy,
         Script::CopyAlone,
@@ -229,6 +232,7 @@ impl Script {
             Script::AttachFromBorrower => "attach-from-borrower",
             Script::MoveToPool => "move-to-pool",
             Script::MoveToDisk => "move-to-disk",
+            Script::MoveToFullDisk => "move-to-full-disk",
             Script::Copy => "copy",
             Script::DeleteDuringCopy => "delete-during-copy",
             Script::CopyAlone => "copy-alone",

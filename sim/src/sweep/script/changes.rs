@@ -63,6 +63,8 @@ pub enum Change {
     Drain,
     /// Its host, which resumes guests after a boot, is off and fenced; it comes back later.
     Fence,
+    /// The same, and the operator asks once more in another way while the host is being emptied.
+    FenceAgain,
     /// It is evacuated from a host that is only out of reach, and comes back later.
     Unfenced,
 }
@@ -76,11 +78,12 @@ enum Request {
     Revert,
     Abort,
     Drain,
-    Fence,
+    /// The node, unless it is that of the server; so many servers leave it at once.
+    Fence(Option<String>, u32),
 }
 
 impl Change {
-    pub(super) const ALL: [Change; 20] = [
+    pub(super) const ALL: [Change; 21] = [
         Change::Live,
         Change::LiveWithVolume,
         Change::LiveInPool,
@@ -100,6 +103,7 @@ impl Change {
         Change::Unshelve,
         Change::Drain,
         Change::Fence,
+        Change::FenceAgain,
         Change::Unfenced,
     ];
 
@@ -124,6 +128,7 @@ impl Change {
             Change::Unshelve => "unshelve",
             Change::Drain => "drain",
             Change::Fence => "fence",
+            Change::FenceAgain => "fence-again",
             Change::Unfenced => "evacuate-unfenced",
         }
     }
@@ -152,7 +157,7 @@ impl Change {
             Change::Shelve => (None, Request::Change(ServerChange::Shelve)),
             Change::Unshelve => (Some(Request::Change(ServerChange::Shelve)), Request::Move(Way::Unshelve, false)),
             Change::Drain => (None, Request::Drain),
-            Change::Fence => (None, Request::Fence),
+            Change::Fence | Change::FenceAgain => (None, Request::Fence(None, 2)),
             Change::Unfenced => (None, Request::Move(Way::Evacuation, false)),
         }
     }
@@ -180,7 +185,12 @@ impl Change {
     }
 
     pub(super) async fn act(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
-        if self == Change::Fence {
+        let host = it(cell).and_then(|server| server.node);
+        if self == Change::FenceAgain {
+            let starting = Latency { least: SENDING, spread: Duration::ZERO };
+            cell.machine.faults(|faults| faults.latency.extend([(Operation::Start, starting)]));
+        }
+        if matches!(self, Change::Fence | Change::FenceAgain) {
             oracle.lock().resumes = true;
             switch_off(cell);
         } else if self == Change::Unfenced {
@@ -193,6 +203,9 @@ impl Change {
         if self == Change::Abort {
             cell.outside.sleep(SENDING / 2).await;
             send(cell, oracle, Request::Abort).await;
+        } else if self == Change::FenceAgain {
+            cell.outside.sleep(SENDING).await;
+            send(cell, oracle, Request::Fence(host, 1)).await;
         }
     }
 
@@ -203,6 +216,7 @@ impl Change {
             | Change::LiveInPool
             | Change::Drain
             | Change::Fence
+            | Change::FenceAgain
             | Change::Unshelve => (VmState::Active, Some(Stage::Completed)),
             Change::Abort => (VmState::Active, Some(Stage::Cancelled)),
             Change::Unfenced => (VmState::Active, Some(Stage::Failed)),
@@ -265,7 +279,9 @@ async fn send(cell: &Cell, oracle: &Mutex<Oracle>, request: Request) {
                 Request::Revert => servers.revert_resize(&cx, &caller, &id).await,
                 Request::Abort => servers.steer(&cx, &caller, (&id, number), Wish { abort: true, force: false }).await,
                 Request::Drain => servers.drain(&cx, &node, 2).await,
-                Request::Fence => servers.fence(&cx, &node, Some("an operator"), (true, 2)).await,
+                Request::Fence(named, at_once) => {
+                    servers.fence(&cx, &named.unwrap_or(node), Some("an operator"), (true, at_once)).await
+                }
             }
         })
     });

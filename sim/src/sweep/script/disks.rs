@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Scope, Slot, Wish, keys};
+use driver_fake::{Latency, Operation};
 use images::{Change, ContainerFormat, DiskFormat, Project};
 use node_spec::VolumeId;
 use parking_lot::Mutex;
@@ -18,8 +19,13 @@ use super::{asked, cx, id_of};
 use crate::cell::{Cell, Control, IMAGE, PROJECT, Who, caller, tenant};
 use crate::churn::Oracle;
 
-/// The only volume.
+/// The volume that all is about.
 const VOLUME: &str = "00000000-0000-4000-8000-0000000000f1";
+/// One that takes all the room that a server leaves on the disk of its host.
+const FILLER: &str = "00000000-0000-4000-8000-0000000000f2";
+const FILLER_GIB: u64 = 99;
+/// How long data is copied while the filler comes.
+const COPYING: Duration = Duration::from_secs(2);
 /// The other type.
 const OTHER_KIND: &str = "other";
 /// A pool.
@@ -37,6 +43,8 @@ pub(super) enum Ask {
     Attach,
     /// The same, and that it goes with the server.
     AttachForGood,
+    /// A server shall have the filler.
+    Fill,
     /// The server shall let go of it.
     Detach,
     /// The same, and its system is not asked.
@@ -147,17 +155,30 @@ pub(super) fn away(cell: &Arc<Cell>, of: Option<&str>) {
     });
 }
 
+/// The volume is to come to the disk of its last host, which is filled meanwhile.
+pub(super) async fn move_and_fill(cell: &Cell, oracle: &Mutex<Oracle>) {
+    let copying = Latency { least: COPYING, spread: Duration::ZERO };
+    cell.machine.faults(|faults| faults.latency.extend([(Operation::Copy, copying)]));
+    ask(cell, oracle, Ask::Move).await;
+    record(cell, (FILLER, FILLER_GIB), None).await;
+    ask(cell, oracle, Ask::Fill).await;
+}
+
 async fn make_in(cell: &Cell, pool: Option<&'static str>) {
+    record(cell, (VOLUME, GIB), pool).await;
+}
+
+async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'static str>) {
     let answer = cell.ask(move |control| {
         Box::pin(async move {
             let now = control.ring.world().wall();
             let volume = Volume {
-                id: VOLUME.parse::<VolumeId>().expect("the constant is a UUID"),
+                id: id.parse::<VolumeId>().expect("the constant is a UUID"),
                 project: PROJECT.parse().expect("a plain word is an id"),
                 user: caller().user_id,
                 name: "disk".into(),
                 description: None,
-                gib: GIB,
+                gib,
                 image: None,
                 node: None,
                 pool: pool.map(str::to_owned),
@@ -210,6 +231,10 @@ pub(super) async fn ask_of(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, ask:
                 match ask {
                     Ask::Attach => servers.attach(&cx, &caller(), &server, &new(false)).await.map(drop),
                     Ask::AttachForGood => servers.attach(&cx, &caller(), &server, &new(true)).await.map(drop),
+                    Ask::Fill => {
+                        let filler = NewAttachment { volume: FILLER.into(), ..new(false) };
+                        servers.attach(&cx, &caller(), &server, &filler).await.map(drop)
+                    }
                     Ask::Detach => servers.detach(&cx, &caller(), &server, VOLUME).await,
                     Ask::CutOff => servers.cut_off(&cx, &caller(), &server, VOLUME).await,
                     Ask::Revert => servers.revert(&cx, &caller(), VOLUME, &the_snapshot(&control).await?).await,
@@ -273,6 +298,12 @@ pub(super) fn has_copied(cell: &Cell) -> bool {
     all::<Volume>(cell).iter().any(|volume| volume.awaits.is_some() && volume.node.is_some())
 }
 
+/// Whether the volume is in its pool with its first type, and says why.
+pub(super) fn has_stayed(cell: &Cell) -> bool {
+    let stayed = |volume: &Volume| volume.pool.is_some() && volume.kind.is_none() && volume.fault.is_some();
+    all::<Volume>(cell).iter().any(stayed)
+}
+
 /// Whether it is as it was asked to be, where nobody has done any harm.
 pub(super) fn is_so(cell: &Cell, ask: Ask) -> bool {
     let (volumes, attachment) = (all::<Volume>(cell), all::<Attachment>(cell).pop());
@@ -280,7 +311,7 @@ pub(super) fn is_so(cell: &Cell, ask: Ask) -> bool {
         volumes.iter().find(|volume| volume.id.to_string() != VOLUME && volume.node.is_some() && !volume.is_void);
     let volume = volumes.iter().find(|volume| volume.id.to_string() == VOLUME);
     match ask {
-        Ask::Attach | Ask::AttachForGood => attachment.is_some_and(|attachment| attachment.phase == Phase::There),
+        Ask::Attach | Ask::AttachForGood | Ask::Fill => attachment.is_some_and(|it| it.phase == Phase::There),
         Ask::Detach | Ask::CutOff => volume.is_some() && attachment.is_none(),
         Ask::Revert => volume.is_some_and(|volume| volume.node.is_some() && volume.fault.is_none()),
         Ask::Extend => volume.is_some_and(|volume| volume.gib == MORE_GIB),
