@@ -13,7 +13,7 @@ use crate::core::{CallFor, Core, Effect, Op, Phase, Then, Timer, seen};
 use crate::doing::{Cause, Stage};
 use crate::entry::Entry;
 use crate::nets::Waiter;
-use crate::order::{Life, Outcome, Refusal};
+use crate::order::{Act, Life, Outcome, Refusal};
 
 /// Tries of a stage that failed in a way that may pass, before it counts as impossible.
 pub(crate) const TRIES_MAX: u32 = 3;
@@ -162,6 +162,7 @@ impl Core {
         let tickets = if doing.tries >= TRIES_MAX { std::mem::take(&mut doing.tickets) } else { Vec::new() };
         let told = match &doing.undoing {
             Some(first) => format!("{first}; and it could not be undone yet: {reason}"),
+            None if matches!(doing.act(), Some(Act::Move(_))) => format!("the move cannot go on yet: {reason}"),
             None => format!("it could not be removed yet: {reason}"),
         };
         doing.resting = true;

@@ -5,7 +5,8 @@
 //! guests can answer, and lets nothing start in the other direction.
 //!
 //! Where several agents share the machine, each has a part of the network. The first one's link has the routes to the
-//! ranges, the others' those to their own guests, which are more specific.
+//! ranges, the others' those to their own guests, which are more specific. While a guest moves between two of the others, both
+//! have a route to it, and the newer one is used.
 
 use std::net::IpAddr;
 
@@ -18,6 +19,9 @@ use crate::plan::Plan;
 use crate::space;
 use crate::sys::speaks_ipv6;
 use crate::tools::{self, Route};
+
+/// The metric of the only route to a guest: there is room below it for all that overtake it.
+const METRIC_FIRST: u32 = 1 << 30;
 
 /// Makes the host's link and routes, or removes them if the plan has no host access.
 pub(crate) fn ensure(tag: &Tag, namespace: &str, plan: &Plan<'_>) -> Result<(), NetError> {
@@ -130,12 +134,21 @@ fn routes(tag: &Tag, plan: &Plan<'_>, device: &str) -> Result<Vec<String>, NetEr
         let found = tools::routes(None, family, &["dev", device, "proto", "static"])?;
         let gone = found.iter().filter(|route| !wanted.contains(&route.dst));
         lines.extend(gone.map(|route| format!("route delete {} dev {device} proto static", route.dst)));
-        let missing = wanted.iter().filter(|range| !found.iter().any(|route| route.dst == **range));
-        lines.extend(
-            missing.map(|range| format!("route add {range} via {peer} dev {device} onlink src {own} proto static")),
-        );
+        let missing: Vec<&String> = wanted.iter().filter(|it| !found.iter().any(|route| route.dst == **it)).collect();
+        let may_collide = !tag.is_alone() && !missing.is_empty();
+        let others = if may_collide { tools::routes(None, family, &["proto", "static"])? } else { Vec::new() };
+        for range in missing {
+            let metric = if may_collide { format!(" metric {}", overtaking(&others, range)) } else { String::new() };
+            lines.push(format!("route add {range} via {peer} dev {device} onlink src {own} proto static{metric}"));
+        }
     }
     Ok(lines)
+}
+
+/// A metric that no route to `range` has, and that wins over those that were given one here.
+fn overtaking(routes: &[Route], range: &str) -> u32 {
+    let taken = routes.iter().filter(|route| route.dst == range).filter_map(|route| route.metric);
+    taken.filter(|metric| *metric > 1).min().map_or(METRIC_FIRST, |lowest| lowest - 1)
 }
 
 /// What the host reaches over the link.

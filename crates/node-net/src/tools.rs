@@ -106,6 +106,7 @@ pub(crate) struct Route {
     pub(crate) dst: String,
     pub(crate) dev: Option<String>,
     pub(crate) gateway: Option<IpAddr>,
+    pub(crate) metric: Option<u32>,
     /// `None`: the main one.
     pub(crate) table: Option<String>,
     /// `None`: it leads somewhere.

@@ -72,3 +72,22 @@ fn agents_of_one_machine_share_nothing_of_a_network() {
     crate::destroy_all("bs").unwrap();
     assert_eq!((one.traces(), other.traces()), (Vec::new(), Vec::new()));
 }
+
+#[test]
+fn host_follows_a_guest_between_agents_of_its_machine() {
+    let first = Lab::new("bm");
+    let (source, destination) = (first.beside("node-2"), first.beside("node-3"));
+    let [with, without] = parts(61);
+    source.net.ensure(&with).unwrap();
+    // The source has the port until the destination has taken it.
+    destination.net.ensure(&with).unwrap();
+    let guest = destination.guest(&with, &with.ports[0]);
+    guest.echo(7);
+    guest.await_v6();
+    for left in [&with, &without] {
+        source.net.ensure(left).unwrap();
+        for address in [guest.v4(), guest.v6()] {
+            await_that("the host reaches the guest", || host_reaches(address));
+        }
+    }
+}
