@@ -12,20 +12,26 @@ const TOLD_WITHIN: Duration = Duration::from_secs(300);
 
 /// A guest marks the first disk that comes without a mark, and counts on it for as long as it has it. It tells on its console what the mark
 /// is, what was counted last by whom, and how large the disk is.
+///
+/// A disk may go at any moment. So it is used by a device file of the script's own: `dd` would put a plain file in place of one that has
+/// gone, and that would hide all later disks. And what cannot be read does not count as unmarked.
 const COUNTS: &str = r#"#!/bin/sh
 ( n=0
 while sleep 0.5; do
   disk=$(ls /dev/vd[c-z] 2> /dev/null | tail -n 1)
   [ -n "$disk" ] || continue
+  rm -f /dev/counted; cp -a $disk /dev/counted || continue
+  echo 3 > /proc/sys/vm/drop_caches
+  dd if=/dev/counted of=/dev/mark bs=16 count=1 && [ -s /dev/mark ] || continue
   n=$((n + 1))
-  case $(head -c 6 $disk) in
+  case $(head -c 6 /dev/mark) in
     "first "*) ;;
-    *) printf 'first %-10s' $(hostname) | dd of=$disk conv=notrunc,fsync 2> /dev/null ;;
+    *) printf 'first %-10s' $(hostname) | dd of=/dev/counted conv=notrunc,fsync ;;
   esac
   echo 3 > /proc/sys/vm/drop_caches
-  last=$(dd if=$disk bs=4096 skip=1 count=1 2> /dev/null | head -c 20)
-  echo "disk: $(head -c 16 $disk)| last: $last| sectors: $(cat /sys/block/${disk#/dev/}/size)." > /dev/ttyS0
-  printf '%-20s' "$(hostname) $n" | dd of=$disk bs=4096 seek=1 conv=notrunc,fsync 2> /dev/null
+  last=$(dd if=/dev/counted bs=4096 skip=1 count=1 | head -c 20)
+  echo "disk: $(head -c 16 /dev/counted)| last: $last| sectors: $(cat /sys/block/${disk#/dev/}/size)." > /dev/ttyS0
+  printf '%-20s' "$(hostname) $n" | dd of=/dev/counted bs=4096 seek=1 conv=notrunc,fsync
 done ) > /dev/null 2>&1 &
 "#;
 
