@@ -1,5 +1,7 @@
 //! Who listens to a stream, and which changes in the store are theirs to hear of.
 
+use identity::concern::concerns;
+use identity::{ProjectId, UserId};
 use store::{Entry, Event, Reader, Table};
 use volumes::Volume;
 
@@ -16,12 +18,12 @@ enum Whose {
     InKey,
     /// Its key is the id of a volume.
     OfVolume,
-    /// The same as [`Whose::InKey`], but one that is inherited may concern any project.
-    Assignment,
+    /// It follows from roles.
+    ByRoles,
 }
 
 /// The tables, by name, that tenants hear of besides those of servers.
-const TABLES: [(&str, Whose); 14] = [
+const TABLES: [(&str, Whose); 15] = [
     ("image", Whose::Anybodys),
     ("flavor", Whose::Anybodys),
     ("network", Whose::Anybodys),
@@ -33,19 +35,20 @@ const TABLES: [(&str, Whose); 14] = [
     ("key pair", Whose::InKey),
     ("quota", Whose::InKey),
     ("network quota", Whose::InKey),
-    ("project", Whose::InKey),
     ("attachment of a volume", Whose::OfVolume),
-    ("role assignment", Whose::Assignment),
+    ("project", Whose::ByRoles),
+    ("role assignment", Whose::ByRoles),
+    ("membership", Whose::ByRoles),
 ];
 
 /// Who listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Audience {
     Operator,
-    /// Who may read everything in a project; both by their ids.
+    /// Who may read everything in a project.
     Tenant {
-        project: String,
-        user: String,
+        project: ProjectId,
+        user: UserId,
     },
     /// Who may not even that.
     Stranger,
@@ -56,7 +59,7 @@ impl Audience {
         match caller.project() {
             _ if operator.is_some() => Audience::Operator,
             Ok(project) if caller.may_see(project) && caller.access_rules.is_empty() => {
-                Audience::Tenant { project: project.to_string(), user: caller.user_id.to_string() }
+                Audience::Tenant { project: project.clone(), user: caller.user_id.clone() }
             }
             Ok(_) | Err(_) => Audience::Stranger,
         }
@@ -65,7 +68,7 @@ impl Audience {
     pub(crate) fn hears_of_project(&self, id: &str) -> bool {
         match self {
             Audience::Operator => true,
-            Audience::Tenant { project, .. } => project == id,
+            Audience::Tenant { project, .. } => project.as_str() == id,
             Audience::Stranger => false,
         }
     }
@@ -74,16 +77,16 @@ impl Audience {
     pub(crate) fn hears_of(&self, reader: &Reader<'_>, table: &Table, Event { key, entry }: &Event) -> bool {
         let Audience::Tenant { project, user } = self else { return *self == Audience::Operator };
         let Some((_, whose)) = TABLES.iter().find(|(name, _)| *name == table.name) else { return false };
-        let key = key.to_text();
-        let id = &key[table.prefix.len()..];
-        let is_in_key = || id.split('/').any(|part| part == project || part == user);
+        let text = key.to_text();
+        let id = &text[table.prefix.len()..];
+        let is_own = |owner: String| owner == project.as_str();
         match whose {
             Whose::Anybodys => true,
-            Whose::InFacts => entry.as_ref().and_then(|it| project_in_facts(table, it)).is_none_or(|it| it == *project),
-            Whose::InKey => is_in_key(),
+            Whose::InFacts => entry.as_ref().and_then(|it| project_in_facts(table, it)).is_none_or(is_own),
+            Whose::InKey => id.split('/').any(|part| part == project.as_str() || part == user.as_str()),
             // If the volume is gone too, that is told.
-            Whose::OfVolume => project_of_volume(reader, id).is_some_and(|it| it == *project),
-            Whose::Assignment => is_in_key() || id.split('/').any(|part| part.starts_with("projects-")),
+            Whose::OfVolume => project_of_volume(reader, id).is_some_and(is_own),
+            Whose::ByRoles => concerns(reader, key, user, project).unwrap_or(false),
         }
     }
 }

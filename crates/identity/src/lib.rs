@@ -6,7 +6,7 @@
 //!
 //! - [`Identity`]: the handle; [`ops`]: what can be asked of it; [`bootstrap`]: what a cloud starts with.
 //! - [`record`]: what is stored. [`index`]: by what it is found. [`rights`]: what follows from it, pure.
-//! - [`beyond`]: what reaches beyond a domain, pure.
+//! - [`beyond`]: what reaches beyond a domain, pure. [`concern`]: whose business a change is, pure.
 //! - [`access`]: which requests an application credential may make, pure.
 //! - [`ledger`]: the port to those who count what projects have. [`kept`]: limits of what images count, which are kept here.
 //! - [`login`]: getting a token, with all that a user may have to prove for it.
@@ -23,6 +23,7 @@ pub mod bootstrap;
 mod cache;
 pub mod caller;
 mod check;
+pub mod concern;
 mod counted;
 mod error;
 mod gather;

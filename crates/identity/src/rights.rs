@@ -27,7 +27,7 @@ pub fn grants_of(reader: &Reader<'_>, user: &UserId) -> Result<Vec<Grant>, Decod
     Ok(grants)
 }
 
-fn actors_of(reader: &Reader<'_>, user: &UserId) -> Result<Vec<Actor>, DecodeError> {
+pub(crate) fn actors_of(reader: &Reader<'_>, user: &UserId) -> Result<Vec<Actor>, DecodeError> {
     let groups = groups_of(reader, user)?.into_iter().map(Actor::Group);
     Ok(std::iter::once(Actor::User(user.clone())).chain(groups).collect())
 }

@@ -212,3 +212,34 @@ fn console_within_a_page_ends_with_its_login() {
     let is_silence = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
     assert!(end.is_some_and(|end| !matches!(&end, tungstenite::Error::Io(error) if is_silence(error))));
 }
+
+#[test]
+fn tenant_is_told_of_projects_that_a_group_gives_it() {
+    let cell = Cell::start(1);
+    let ((own, tab, own_grant), (_, _, other_grant)) = (tenant(&cell, "a", "member"), tenant(&cell, "b", "member"));
+    let part = |grant: &str, at: usize| grant.split('/').nth(at).expect("a part of the path").to_owned();
+    let (user, role, other) = (part(&own_grant, 6), part(&own_grant, 8), part(&other_grant, 4));
+    let admin = cell.admin();
+    let group = admin.post("/identity/v3/groups", &json!({ "group": { "name": "team" } })).is(201).text("/group/id");
+    let (mut told, mut marks) = (tab.listens(&cell), 0);
+    // A new key marks the end of what a change is told by.
+    let mut heard_of = |method: &str, path: &str, body: Option<Value>| {
+        assert!(admin.ask(method, &format!("/identity/v3/{path}"), body.as_ref()).expect("an answer").status < 300);
+        marks += 1;
+        own.post("/compute/v2.1/os-keypairs", &json!({ "keypair": { "name": format!("key-{marks}") } }));
+        let mut heard = String::new();
+        while !heard.contains("key pair") {
+            heard += &told.next().expect("it goes on");
+        }
+        ["project", "role assignment", "membership"].into_iter().filter(|it| heard.contains(it)).collect::<Vec<_>>()
+    };
+    let (project, named) = (format!("projects/{other}"), |name: &str| Some(json!({ "project": { "name": name } })));
+    let (grant, member) = (format!("{project}/groups/{group}/roles/{role}"), format!("groups/{group}/users/{user}"));
+    assert_eq!(heard_of("PATCH", &project, named("strange")), [""; 0]);
+    assert_eq!(heard_of("PUT", &format!("groups/{group}/users/{}", part(&other_grant, 6)), None), [""; 0]);
+    assert_eq!(heard_of("PUT", &member, None), ["membership"]);
+    assert_eq!(heard_of("PUT", &grant, None), ["role assignment"]);
+    assert_eq!(heard_of("PATCH", &project, named("known")), ["project"]);
+    assert_eq!(heard_of("DELETE", &member, None), ["membership"]);
+    assert_eq!(heard_of("DELETE", &grant, None), [""; 0]);
+}

@@ -93,7 +93,8 @@ const failed = (error: unknown) => tell(asRefusal(error).message, true);
 function Who() {
   const { user, project, operator, is_credential } = me();
   const projects =
-    useAnswer(is_credential ? undefined : user.id, ["project", "role assignment"], myProjects).value ?? [];
+    useAnswer(is_credential ? undefined : user.id, ["project", "role assignment", "membership"], myProjects).value ??
+    [];
   const live = useShared(isLive);
   return (
     <div class="who">
