@@ -1,8 +1,8 @@
 //! Where a server may be, as its scheduler hints say.
 //!
 //! [`Hints`] name servers, [`Bounds`] the hosts that they mean at a moment. A server that is named and still looks for a host may
-//! come to any, so one that rests on it waits until it has one ([`Hints::awaited`]). From then on it stays there, and the bounds
-//! hold whatever else is placed at the same time.
+//! come to any, so one that rests on it waits until it has one ([`Hints::awaited`]). Hints bind the server that has them, whenever it
+//! gets a host. They do not bind those that they name, which may move later.
 
 use identity::Caller;
 use ipnet::IpNet;
@@ -54,17 +54,18 @@ impl Hints {
     /// The hosts that they mean now. A server that still looks for a host may leave the one that it has claimed, so nothing can be
     /// beside it yet.
     pub(crate) fn bounds(&self, reader: &Reader<'_>) -> Result<Bounds, DecodeError> {
-        let hosts = |ids: &[ServerId], of: fn(&Reader<'_>, Server) -> Option<String>| {
+        let hosts = |ids: &[ServerId], of: fn(&Reader<'_>, Server) -> Vec<String>| {
             let mut hosts = Vec::new();
             for id in ids {
-                hosts.extend(reader.get::<Server>(id)?.and_then(|(server, _)| of(reader, server)));
+                hosts.extend(reader.get::<Server>(id)?.into_iter().flat_map(|(server, _)| of(reader, server)));
             }
             hosts.sort();
             hosts.dedup();
             Ok::<_, DecodeError>(hosts)
         };
-        let apart = hosts(&self.apart_from, |reader, server| location::node_of(reader, &server))?;
-        let beside = if self.beside.is_empty() { None } else { Some(hosts(&self.beside, |_, server| server.node)?) };
+        let apart = hosts(&self.apart_from, |reader, server| location::nodes_of(reader, &server))?;
+        let beside = hosts(&self.beside, |_, server| server.node.into_iter().collect())?;
+        let beside = (!self.beside.is_empty()).then_some(beside);
         Ok(Bounds { apart, beside, near: self.near })
     }
 }

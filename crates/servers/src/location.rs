@@ -27,6 +27,14 @@ pub(crate) fn node_of(reader: &Reader<'_>, server: &Server) -> Option<String> {
     claim.node(reader).ok().flatten().map(|node| node.name)
 }
 
+/// The same, and the other end of its move: one that is moving counts at both.
+pub(crate) fn nodes_of(reader: &Reader<'_>, server: &Server) -> Vec<String> {
+    let moving = server.is_changing().then(|| Migration::open(reader, server.id).ok().flatten()).flatten();
+    let node = node_of(reader, server);
+    let other = moving.and_then(|(it, _)| it.other_node().map(str::to_owned)).filter(|it| Some(it) != node.as_ref());
+    node.into_iter().chain(other).collect()
+}
+
 /// A server group as a further member sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Neighbours {
@@ -45,12 +53,7 @@ impl Neighbours {
         let all = reader.by::<Server>(BY_GROUP, id).filter_map(Result::ok);
         let mut members = BTreeMap::new();
         for (member, _) in all.filter(|(member, _)| Some(member.id) != own) {
-            // One that is moving counts at both ends.
-            let moving = member.is_changing().then(|| Migration::open(reader, member.id).ok().flatten()).flatten();
-            let node = node_of(reader, &member);
-            let other =
-                moving.and_then(|(it, _)| it.other_node().map(str::to_owned)).filter(|it| Some(it) != node.as_ref());
-            node.into_iter().chain(other).for_each(|node| *members.entry(node).or_default() += 1);
+            nodes_of(reader, &member).into_iter().for_each(|node| *members.entry(node).or_default() += 1);
         }
         if group.policy == "affinity" && members.contains_key(&group.home) {
             members.retain(|node, _| *node == group.home);

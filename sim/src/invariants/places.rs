@@ -4,12 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use servers::ServerGroup;
+use servers::{Migration, Server, ServerGroup};
 
 use super::{Scene, all};
 
 pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     let Ok(groups) = all::<ServerGroup>(scene.reader) else { return vec!["groups cannot be read".to_owned()] };
+    let Ok(migrations) = all::<Migration>(scene.reader) else { return vec!["migrations cannot be read".to_owned()] };
+    // A hint does not bind the server that it names.
+    let has_come =
+        |server: &Server| migrations.iter().any(|it| it.server == server.id && it.destination == server.node);
     let mut complaints = Vec::new();
     let mut members: BTreeMap<(&str, &str), u32> = BTreeMap::new();
     for server in scene.servers.values() {
@@ -18,7 +22,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
             *members.entry((group.as_str(), node)).or_default() += 1;
         }
         let named = server.hints.apart_from.iter().filter_map(|other| scene.servers.get(&other.guest()));
-        for other in named.filter(|other| other.node.as_deref() == Some(node)) {
+        for other in named.filter(|other| other.node.as_deref() == Some(node) && !has_come(other)) {
             complaints.push(format!("{} is on {node}, as is {}, from which it must be apart", server.name, other.name));
         }
     }

@@ -45,7 +45,7 @@ fn to_group(reader: &Reader<'_>, server: &Server, host: &str, txn: &mut Txn) -> 
     Ok(())
 }
 
-/// Holds the server to its hints. The servers that these name have settled: nothing that happens at the same time moves them.
+/// Holds the server to its hints. The commit needs no condition: the servers that these name are free to move afterwards.
 fn to_hints(reader: &Reader<'_>, server: &Server, node: &Node) -> Result<(), Shortage> {
     let bounds = server.hints.bounds(reader).map_err(damaged)?;
     bounds.against(node).map_or(Ok(()), |reason| Err(Shortage::Ability(reason)))
@@ -81,7 +81,8 @@ mod tests {
 
     use super::*;
     use crate::ServerGroupId;
-    use crate::server::{Hints, ServerId, VmState};
+    use crate::migration::{Migration, Stage, Way};
+    use crate::server::{Hints, ServerId, Task, VmState};
 
     struct Cell {
         world: World,
@@ -219,6 +220,33 @@ mod tests {
             let asked = cell.view.read(|reader| (apart.request(reader), beside.request(reader))).await.unwrap();
             assert_eq!((asked.0.apart_hosts, asked.0.beside_hosts), (vec!["n1".to_owned()], None));
             assert_eq!(asked.1.beside_hosts.unwrap().names, ["n1"]);
+        });
+    }
+
+    #[test]
+    fn server_that_moves_is_avoided_at_both_ends() {
+        world_sim::run(async {
+            let cell = Cell::new().await;
+            let building = cell.server(None, Hints::default()).await;
+            let (id, node) = (ServerId::random(&cell.world), Some("n1".to_owned()));
+            let moving = Server { id, node, state: VmState::Active, task: Some(Task::Migrating), ..building };
+            let id = crate::fields::bytes(id.as_uuid());
+            let migration = stored::Migration {
+                id: id.clone(),
+                server: id,
+                project: "p".into(),
+                kind: Way::Live.word().into(),
+                status: Stage::Running.word().into(),
+                destination: "n2".into(),
+                ..stored::Migration::default()
+            };
+            cell.put(&moving).await;
+            cell.put(&Migration::from_stored(migration).unwrap()).await;
+            let apart = cell.server(None, Hints { apart_from: vec![moving.id], ..Hints::default() }).await;
+            for end in ["n1", "n2"] {
+                assert!(cell.refusal(&apart, &cell.node(end, "")).await.contains("different_host"));
+            }
+            cell.place(&apart, &cell.node("n3", "")).await;
         });
     }
 }
