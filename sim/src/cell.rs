@@ -75,6 +75,8 @@ struct Lives {
     processes: BTreeMap<Who, Process>,
     /// Those that are not started again before everybody is.
     gone: BTreeSet<Who>,
+    /// Agents whose machines are switched off.
+    off: BTreeSet<Who>,
     /// Those whose names others have taken over while they were out of sight.
     strays: Vec<(Who, Process)>,
     /// What answers tenants.
@@ -213,11 +215,11 @@ impl Cell {
         }
     }
 
-    /// Starts `who`, unless it runs, or is gone for good.
+    /// Starts `who`, unless it runs, is gone for good, or has no power.
     pub fn start(self: &Arc<Self>, who: Who) {
         {
             let lives = self.lives.lock();
-            if lives.processes.contains_key(&who) || lives.gone.contains(&who) {
+            if lives.processes.contains_key(&who) || lives.gone.contains(&who) || lives.off.contains(&who) {
                 return;
             }
         }
@@ -405,6 +407,18 @@ impl Cell {
         };
         self.exec.note(&Who::Agent(number).to_string(), "boot", "the machine loses power");
         nodes.iter().for_each(|node| self.machine.boot(node));
+    }
+
+    /// The same, and nobody starts the agent until [`Cell::switch_on`].
+    pub fn switch_off(&self, number: usize) {
+        self.lives.lock().off.insert(Who::Agent(number));
+        self.boot(number);
+    }
+
+    /// The machine has power again.
+    pub fn switch_on(self: &Arc<Self>, number: usize) {
+        self.lives.lock().off.remove(&Who::Agent(number));
+        self.start(Who::Agent(number));
     }
 
     /// From its next start on, this agent starts the guests again that ran before a boot.

@@ -6,6 +6,7 @@
 
 pub(crate) mod client;
 mod faults;
+mod fencer;
 mod mover;
 mod operator;
 mod oracle;
@@ -138,6 +139,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     }
     world.spawn("operator", operator::run(Arc::clone(&storm)));
     world.spawn("mover", mover::run(Arc::clone(&storm)));
+    world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("strangers", strangers::run(Arc::clone(&storm)));
     world.spawn("faults", faults::run(Arc::clone(&storm)));
