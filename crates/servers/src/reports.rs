@@ -54,15 +54,20 @@ impl Guests for GuestRecords {
     }
 
     async fn elsewhere(&self, node: &str, reports: &[GuestReport]) -> Result<Vec<GuestId>, String> {
-        let found = self.view.decide(|reader, txn| {
+        let unfenced = self.view.decide(|reader, txn| {
             // It is back: from here on no server leaves it without being sent.
             if let Some(entry) = reader.entry(&Fence::key_of(&node)) {
                 txn.remove(Fence::key_of(&node), entry.modified);
             }
-            let left = reader.by::<Migration>(BY_REMAINS, node).map(|found| found.map(|(it, _)| it.server.guest()));
-            left.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())
+            Ok::<_, String>(())
         });
-        let mut left = found.await?.value;
+        unfenced.await?;
+        // A read of its own: a server that leaves does not write the fence, so the commit above cannot see that one came first.
+        let found = self.view.read(|reader| {
+            let left = reader.by::<Migration>(BY_REMAINS, node).map(|found| found.map(|(it, _)| it.server.guest()));
+            left.collect::<Result<Vec<_>, _>>()
+        });
+        let mut left = found.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         left.retain(|guest| reports.iter().any(|report| report.guest == guest.as_uuid().as_bytes().as_slice()));
         Ok(left)
     }
@@ -222,6 +227,37 @@ mod tests {
     use store::Txn;
 
     use super::*;
+    use crate::migration::{Stage, Way};
+
+    #[test]
+    fn node_that_returns_hears_of_the_last_server_to_leave() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), crate::indexes()).await.unwrap();
+            let fence = Fence { node: "n1".into(), life: 1, by: "a person".into(), at: Wall::default() };
+            let mut fences = Txn::new();
+            fences.create(fence.key(), fence.encode());
+            let fenced = view.store().commit(fences).await.unwrap();
+            let id = bytes::Bytes::from(vec![1; 16]);
+            let evacuation = Migration::from_stored(stored::Migration {
+                id: id.clone(),
+                server: id.clone(),
+                project: "p".into(),
+                kind: Way::Evacuation.word().into(),
+                status: Stage::Running.word().into(),
+                remains: Some(stored::Remains { node: "n1".into(), ..stored::Remains::default() }),
+                ..stored::Migration::default()
+            })
+            .unwrap();
+            let mut leaves = Txn::new();
+            leaves.unchanged(fence.key(), fenced).create(evacuation.key(), evacuation.encode());
+            let (records, has) = (GuestRecords::new(&world, &view), [GuestReport { guest: id, ..<_>::default() }]);
+            // The server's commit is on its way when the node is back.
+            let (left, told) =
+                futures_util::future::join(view.store().commit(leaves), records.elsewhere("n1", &has)).await;
+            assert_eq!((left.is_ok(), told), (true, Ok(vec![evacuation.server.guest()])));
+        });
+    }
 
     #[test]
     fn what_was_said_before_a_run_began_does_not_end_it() {
