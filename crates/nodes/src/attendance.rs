@@ -1,8 +1,9 @@
 //! Which nodes attend this process: whose stream stands, and where their agents answer. Kept in memory only.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use node_spec::GuestId;
 use parking_lot::Mutex;
 use pki::Role;
 use rpc::Target;
@@ -49,7 +50,14 @@ pub(crate) struct Arrival {
 struct AgentStream {
     endpoint: String,
     life: Option<u64>,
-    guests: Vec<UnknownGuest>,
+    guests: Brought,
+}
+
+/// The guests that a node had when it came.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Brought {
+    pub(crate) all: BTreeSet<GuestId>,
+    pub(crate) unknown: Vec<UnknownGuest>,
 }
 
 impl Attendance {
@@ -93,7 +101,14 @@ impl Attendance {
 
     /// Guests on `node` that the cell does not know.
     pub fn unknown_guests(&self, node: &str) -> Vec<UnknownGuest> {
-        self.nodes.lock().newest(node).map(|stream| stream.guests.clone()).unwrap_or_default()
+        self.nodes.lock().newest(node).map(|stream| stream.guests.unknown.clone()).unwrap_or_default()
+    }
+
+    /// The nodes that attend and had `guest` when they came. It may have left them since.
+    pub fn came_with(&self, guest: GuestId) -> Vec<String> {
+        let nodes = self.nodes.lock();
+        let had = |node: &&String| nodes.newest(node).is_some_and(|stream| stream.guests.all.contains(&guest));
+        nodes.attending.keys().filter(had).cloned().collect()
     }
 
     /// Why `node` was not taken in when it last came, if it was not.
@@ -123,7 +138,7 @@ impl Attendance {
         self.nodes.lock().refused.insert(node.to_owned(), reason);
     }
 
-    pub(crate) fn arrived(&self, node: &str, endpoint: &str, life: Option<u64>, guests: Vec<UnknownGuest>) -> u64 {
+    pub(crate) fn arrived(&self, node: &str, endpoint: &str, life: Option<u64>, guests: Brought) -> u64 {
         let mut nodes = self.nodes.lock();
         nodes.refused.remove(node);
         nodes.changes += 1;
@@ -157,8 +172,8 @@ mod tests {
     #[test]
     fn a_late_call_of_an_earlier_life_hides_nothing_when_it_ends() {
         let attendance = Attendance::new();
-        let present = attendance.arrived("n1", "present:1", Some(2), Vec::new());
-        let late = attendance.arrived("n1", "earlier:1", Some(1), Vec::new());
+        let present = attendance.arrived("n1", "present:1", Some(2), Brought::default());
+        let late = attendance.arrived("n1", "earlier:1", Some(1), Brought::default());
         attendance.left("n1", late);
         assert_eq!(attendance.target("n1").map(|target| target.endpoint), Some("present:1".into()));
         attendance.left("n1", present);

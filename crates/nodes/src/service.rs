@@ -14,7 +14,7 @@ use store::View;
 use tonic::{Request, Response, Status};
 use world::World;
 
-use crate::attendance::Attendance;
+use crate::attendance::{Attendance, Brought};
 use crate::enrol::{self, Enrolment};
 use crate::guests::{Guests, PasswordOutcome};
 use crate::share;
@@ -114,7 +114,9 @@ impl NodesService for Service {
                 "a node has a guest that the cell does not know; it is left alone"
             );
         }
-        let number = attendance.arrived(&node, &told.endpoint, told.life, unknown);
+        let all = told.guests.iter().filter_map(|report| ids::uuid::Uuid::from_slice(&report.guest).ok());
+        let brought = Brought { all: all.map(GuestId::from_uuid).collect(), unknown };
+        let number = attendance.arrived(&node, &told.endpoint, told.life, brought);
         if settings.revision() != configured {
             // Whoever saw to the change may have done so before this node was there to be seen.
             share::again(world, view, settings, &node).await;

@@ -129,7 +129,7 @@ mod tests {
             let told = AttendRequest { vcpus: 10, memory_mib: 1000, disk_gib: 10, ..AttendRequest::default() };
             assert_eq!(enrol(world, view, settings, node, &told).await, Ok(Enrolment::Yes));
             view.read(|_| ()).await.expect("the view shows what was enrolled");
-            attendance.arrived(node, "here:1", None, Vec::new())
+            attendance.arrived(node, "here:1", None, <_>::default())
         }
 
         fn sets(&mut self, key: &str, scope: &str, text: &str) {

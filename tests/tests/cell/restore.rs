@@ -223,3 +223,59 @@ fn a_cell_is_copied_with_its_works_and_each_order_is_done_once() {
     unknown(&old, 0);
     cell.admin().reaches(&servers[0], "ACTIVE");
 }
+
+#[test]
+fn restored_cell_does_not_start_a_moved_server_again() {
+    let mut cell = Cell::start(2);
+    cell.stop();
+    cell.agent_ends();
+    let mut homes = Homes::start(&cell, 2);
+    let (old, admin) = (cell.home(), cell.admin());
+    let does = |admin: &cell_tests::Client, server: &str, action: Value| {
+        admin.act(server, &action);
+        until("nothing is done to the server", ENOUGH, || {
+            let shown = admin.show(server).is(200);
+            let rests = shown.body["server"]["OS-EXT-STS:task_state"].is_null();
+            if rests { Ok(shown.text("/server/status")) } else { Err(shown.body.to_string()) }
+        })
+    };
+    let live = json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } });
+    let [moved, shelved] = ["moved", "shelved"].map(|name| admin.create(name));
+    [&moved, &shelved].into_iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
+    assert_eq!(does(&admin, &shelved, json!({ "shelve": null })), "SHELVED_OFFLOADED");
+    let (file, new) = (homes.beside("backup"), homes.beside("new"));
+    succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
+    copy_images(&old, &homes.beside("images"));
+    assert_eq!(does(&admin, &moved, live.clone()), "ACTIVE");
+    assert_eq!(does(&admin, &shelved, json!({ "unshelve": null })), "ACTIVE");
+    let guests = until("the source has removed its copy", ENOUGH, || {
+        let (guests, _) = cell.books();
+        if guests.len() == 2 { Ok(guests) } else { Err(format!("{guests:?}")) }
+    });
+    homes.kill();
+
+    succeeds(&[
+        "restore",
+        "--from",
+        text(&file),
+        "--home",
+        text(&new),
+        "--keys-from",
+        text(&old),
+        "--yes-new-generation",
+    ]);
+    copy_images(&homes.beside("images"), &new);
+    homes.run(&new);
+    let (audit, admin) = (audited(&new).to_string(), cell.admin());
+    assert!(audit.contains(&moved) && audit.contains(&shelved), "{audit}");
+    assert_eq!(does(&admin, &shelved, json!({ "unshelve": null })), "SHELVED_OFFLOADED");
+    let actions = format!("/compute/v2.1/servers/{shelved}/os-instance-actions");
+    let request = admin.get(&actions).text("/instanceActions/0/request_id");
+    let story = admin.get(&format!("{actions}/{request}")).is(200).body.to_string();
+    assert!(story.contains("it would run twice"), "{story}");
+    let image = admin.server("")["server"]["imageRef"].clone();
+    for action in [live, json!({ "migrate": null }), json!({ "rebuild": { "imageRef": image } })] {
+        does(&admin, &moved, action.clone());
+        assert_eq!(cell.books().0, guests, "after {action}");
+    }
+}

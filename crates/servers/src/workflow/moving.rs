@@ -17,6 +17,7 @@
 
 mod claim;
 mod hand_over;
+mod leave;
 mod receive;
 mod switch;
 

@@ -17,7 +17,7 @@ use proto::scheduler::v1::SelectRequest;
 use store::{Reader, Record, Txn};
 use volumes::{Attachment, Volume};
 
-use super::{Moving, carried};
+use super::{Moving, carried, leave};
 use crate::fence::Fence;
 use crate::fields::bytes;
 use crate::migration::{CONSUMER, Migration, Remains, Way};
@@ -86,7 +86,7 @@ impl Step<MoveState> for Claim {
         if state.excluded.len() >= tries {
             return Err(StepError::refused(&state.last_error));
         }
-        self.see_to_source(cx, &moving).await?;
+        leave::permit(&self.0, cx, &moving).await?;
         let (txn, next) = self.choose(cx, &moving, state).await?;
         *state = next;
         let has_volumes = !cx.view.read(|reader| common::attached(reader, moving.server.id)).await??.is_empty();
@@ -119,26 +119,6 @@ impl Step<MoveState> for Claim {
 }
 
 impl Claim {
-    /// Waits until the server may leave its node.
-    async fn see_to_source(&self, cx: &StepCx, moving: &Moving) -> Result<(), StepError> {
-        let Some(node) = &moving.server.node else { return Ok(()) };
-        if moving.migration.way != Way::Evacuation {
-            let agent = common::agent(&self.0, cx, node).await;
-            return agent.map(drop).ok_or_else(|| StepError::refused(format!("the node {node} is away")));
-        }
-        let is_fenced = cx.view.read(|reader| Fence::of(reader, node)).await??.is_some();
-        match (self.0.attendance.target(node), is_fenced) {
-            (None, _) if planted::is(Bug::EvacuatesUnfenced) => Ok(()),
-            (None, true) => Ok(()),
-            // Its connection has not ended yet.
-            (Some(_), true) => Err(later(format!("{node} is fenced, and still seems to be there"))),
-            (Some(_), false) => Err(StepError::refused(format!("{node} is there: its servers can migrate"))),
-            (None, false) => Err(later(format!(
-                "{node} is away and not fenced, so the server may still run there: `mainstay node fence {node}`"
-            ))),
-        }
-    }
-
     async fn choose(&self, cx: &StepCx, moving: &Moving, state: &MoveState) -> Result<(Txn, MoveState), StepError> {
         let take = async |host: &str| cx.view.read(|reader| self.for_server(cx, reader, host, state)).await;
         if let Some(host) = moving.migration.source.as_ref().filter(|_| moving.is_revert()) {
