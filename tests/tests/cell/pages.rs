@@ -243,3 +243,17 @@ fn tenant_is_told_of_projects_that_a_group_gives_it() {
     assert_eq!(heard_of("DELETE", &member, None), ["membership"]);
     assert_eq!(heard_of("DELETE", &grant, None), [""; 0]);
 }
+
+#[test]
+fn tenant_reads_which_of_its_rules_stops_a_packet() {
+    let cell = Cell::start(1);
+    let (client, tab, _) = tenant(&cell, "shop", "member");
+    client.post("/network/v2.0/security-groups", &json!({ "security_group": { "name": "closed" } })).is(201);
+    let mut closed = client.server("closed");
+    closed["server"]["security_groups"] = json!([{ "name": "closed" }]);
+    let (from, to) = (client.create("open"), client.post("/compute/v2.1/servers", &closed).is(202).text("/server/id"));
+    [&from, &to].into_iter().for_each(|server| drop(client.reaches(server, "ACTIVE")));
+    let told = tab.get(&format!("/console/cell/reach?from={from}&to={to}")).is(200).body;
+    let because = told["tries"][0]["because"].to_string();
+    assert!(told["tries"][0]["reached"] == false && because.contains("no rule of the groups"), "{told}");
+}
