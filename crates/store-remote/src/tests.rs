@@ -41,8 +41,10 @@ impl Wire for Line {
         self.sent.fetch_add(1, Ordering::Relaxed);
         let (answer, cut) = (self.server.send(request), self.cut.load(Ordering::Relaxed));
         Box::pin(async move {
-            // A real line never answers at once.
-            tokio::task::yield_now().await;
+            // A real line never answers before other tasks have run, however often it is polled.
+            let (arrives, arrived) = tokio::sync::oneshot::channel::<()>();
+            world().spawn("line", async move { drop(arrives) });
+            let _closed = arrived.await;
             let answer = answer.await;
             if cut { Err(Status::unavailable("the connection broke")) } else { answer }
         })
