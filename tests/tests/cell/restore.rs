@@ -266,11 +266,8 @@ fn restored_cell_does_not_start_a_moved_server_again() {
     ]);
     copy_images(&homes.beside("images"), &new);
     homes.run(&new);
-    until("an audit names both servers", ENOUGH, || {
-        let audit = audited(&new).to_string();
-        if audit.contains(&moved) && audit.contains(&shelved) { Ok(()) } else { Err(audit) }
-    });
-    let admin = cell.admin();
+    let (audit, admin) = (audited(&new).to_string(), cell.admin());
+    assert!(audit.contains(&moved) && audit.contains(&shelved), "{audit}");
     assert_eq!(does(&admin, &shelved, json!({ "unshelve": null })), "SHELVED_OFFLOADED");
     let actions = format!("/compute/v2.1/servers/{shelved}/os-instance-actions");
     let request = admin.get(&actions).text("/instanceActions/0/request_id");

@@ -55,6 +55,12 @@ async fn confirmed(inner: &Inner) -> Result<wire::AuditResponse, Status> {
         let before = first.nodes.get(name);
         node.findings.retain(|finding| before.is_some_and(|before| before.findings.contains(finding)));
     }
+    // Of a node that has answered only the second time nothing was seen twice: that is no proof that all is well there.
+    for (name, reason) in first.silent {
+        if second.nodes.remove(&name).is_some() {
+            second.silent.insert(name, reason);
+        }
+    }
     Ok(told(second))
 }
 
