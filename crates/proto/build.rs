@@ -1,9 +1,17 @@
 //! Compiles every file under `proto/` without needing `protoc`.
 
+#[path = "src/format/declared.rs"]
+mod declared;
+
 use std::path::{Path, PathBuf};
+
+use protox::prost_reflect::DescriptorPool;
 
 /// Packages whose messages the console passes on as JSON.
 const AS_JSON: [&str; 3] = [".mainstay.operator.v1", ".mainstay.scheduler.v1", ".mainstay.telemetry.v1"];
+
+/// The protocols of the previous release, below `proto/`.
+const PREVIOUS_RELEASE: &str = "released/0.1.0.binpb";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../proto");
@@ -13,6 +21,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     files.sort();
     let descriptors = protox::compile(&files, [&root])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    let previous = DescriptorPool::decode(&*std::fs::read(root.join(PREVIOUS_RELEASE))?)?;
+    let current = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
+    std::fs::write(out.join("additions.rs"), declared::Additions::between(&previous, &current).to_rust())?;
+    let mut config = tonic_prost_build::Config::new();
+    config.enable_type_names();
     let as_json = |builder: tonic_prost_build::Builder, package| {
         builder.message_attribute(package, "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]")
     };
@@ -24,7 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .build_transport(false)
         .include_file("all.rs")
         .out_dir(&out)
-        .compile_fds(descriptors)?;
+        .compile_fds_with_config(descriptors, config)?;
     Ok(())
 }
 

@@ -52,6 +52,11 @@ pub fn set_counter(home: &Path, key: &str, number: i64) {
     change(home, "UPDATE {} SET value = ?2 WHERE key = CAST(?1 AS BLOB) AND kind = 1", (key, number));
 }
 
+/// Replaces a record behind the back of a cell that is stopped.
+pub fn set_record(home: &Path, key: &str, value: &[u8]) {
+    change(home, "UPDATE {} SET value = ?2 WHERE key = CAST(?1 AS BLOB) AND kind = 0", (key, value));
+}
+
 /// Removes a key behind the back of a cell that is stopped.
 pub fn remove(home: &Path, key: &str) {
     change(home, "DELETE FROM {} WHERE key = CAST(?1 AS BLOB)", (key,));

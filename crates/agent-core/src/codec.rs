@@ -48,6 +48,7 @@ fn put_entry(entry: &Entry) -> stored::record::Entry {
     use stored::record::Entry as To;
     match entry {
         Entry::Boot(boot) => To::Boot(stored::Boot { boot_id: boot.clone() }),
+        Entry::Format(format) => To::Format(format.number()),
         Entry::Counters { floor, run, generation } => {
             To::Counters(stored::Counters { floor: *floor, run: run.0, generation: generation.0 })
         }
@@ -107,6 +108,7 @@ fn take_entry(entry: stored::record::Entry) -> Result<Entry> {
     use stored::record::Entry as From;
     Ok(match entry {
         From::Boot(boot) => Entry::Boot(boot.boot_id),
+        From::Format(number) => Entry::Format(release::Format::new(number)),
         From::Counters(counters) => Entry::Counters {
             floor: counters.floor,
             run: Run(counters.run),

@@ -38,6 +38,8 @@ pub struct Begun {
 pub enum Entry {
     /// The machine's boot in which the guests were last seen to.
     Boot(String),
+    /// The format level of the cell. It concerns the whole log, not one node.
+    Format(release::Format),
     /// Numbers that only rise, as a rewritten log starts with them.
     Counters {
         /// Works created below it have ended.

@@ -89,6 +89,7 @@ impl Core {
                 }
             }
             Entry::Boot(_)
+            | Entry::Format(_)
             | Entry::Port(_)
             | Entry::Group(_)
             | Entry::Router(_)

@@ -57,6 +57,7 @@ impl State {
     pub fn apply(&mut self, entry: &Entry) {
         match entry {
             Entry::Boot(boot) => self.boot.clone_from(boot),
+            Entry::Format(_) => {}
             Entry::Counters { floor, run, generation } => {
                 self.counters(*floor, *run);
                 self.generation = self.generation.max(*generation);
@@ -279,6 +280,7 @@ impl State {
                 nics.map(|nic| nic.network).filter(|network| !networks_gone.contains(network)).collect()
             }
             Entry::Boot(_)
+            | Entry::Format(_)
             | Entry::GroupGone(_)
             | Entry::Counters { .. }
             | Entry::Undoing { .. }

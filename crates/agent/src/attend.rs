@@ -186,7 +186,7 @@ impl Node {
             disk_gib: capacity.disk_gib,
             hypervisor: capacity.hypervisor,
             hypervisor_version: capacity.hypervisor_version,
-            facts: capacity.facts.into_iter().chain([(orders::FACT.to_owned(), orders::Level::OWN.word())]).collect(),
+            facts: capacity.facts.into_iter().chain(orders::own_facts()).collect(),
             guests: Vec::new(),
             release: self.config.release.clone(),
             life: Some(self.life.load(Ordering::Relaxed)),

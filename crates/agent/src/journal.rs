@@ -3,6 +3,8 @@
 //! One task writes: it takes all that waits, makes it durable with one sync, and tells each node. Between two writes it
 //! rewrites the log when it has grown; nodes have then taken in exactly what the log holds, so what they say of
 //! themselves replaces it.
+//!
+//! The log also records the format level of the cell. Older releases cannot read that record, and refuse to start.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,8 +13,9 @@ use agent_core::{AppendId, CodecError, Entry, Input, State};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use planted::Bug;
+use release::Format;
 use telemetry::Span;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use world::{DiskError, Log, World};
 
 use crate::neighbours::Memory;
@@ -30,6 +33,9 @@ pub enum OpenError {
     /// It holds what this release cannot read.
     #[error("the agent's log cannot be read: start the release that wrote it")]
     Codec(#[from] CodecError),
+    /// Its format level is newer than this release supports.
+    #[error("the agent's log has format {0}, which this release does not support: install a newer release")]
+    TooNew(Format),
 }
 
 /// The log of the process, shared by its nodes.
@@ -42,6 +48,10 @@ pub struct Journal {
     failure: Mutex<Option<DiskError>>,
     /// Closed when the disk has failed.
     sound: Semaphore,
+    /// The format level of the cell, which the log is to record.
+    cell_format: Mutex<Format>,
+    /// The level that is durable in the log.
+    format: watch::Sender<Format>,
 }
 
 enum Member {
@@ -66,9 +76,13 @@ impl Journal {
     pub async fn open(world: &World) -> Result<Arc<Journal>, OpenError> {
         let (log, records) = world.disk().open_log(LOG).await?;
         let mut states: BTreeMap<String, State> = BTreeMap::new();
+        let mut format = Format::PREVIOUS;
         for record in records {
-            let (node, entry) = agent_core::decode(record)?;
-            states.entry(node).or_default().apply(&entry);
+            match agent_core::decode(record)? {
+                (_, Entry::Format(found)) if found > Format::CURRENT => return Err(OpenError::TooNew(found)),
+                (_, Entry::Format(found)) => format = format.max(found),
+                (node, entry) => states.entry(node).or_default().apply(&entry),
+            }
         }
         let journal = Arc::new(Journal {
             log,
@@ -80,6 +94,8 @@ impl Journal {
             ),
             failure: Mutex::default(),
             sound: Semaphore::new(0),
+            cell_format: Mutex::new(format),
+            format: watch::Sender::new(format),
         });
         world.spawn("agent journal", Arc::clone(&journal).write());
         Ok(journal)
@@ -88,6 +104,18 @@ impl Journal {
     /// The nodes that the log knows.
     pub fn nodes(&self) -> Vec<String> {
         self.members.lock().keys().cloned().collect()
+    }
+
+    /// Records that the cell has this format level. A lower level than before changes nothing.
+    pub fn raise_format(&self, format: Format) {
+        let mut cell_format = self.cell_format.lock();
+        *cell_format = format.max(*cell_format);
+        self.wake.notify_one();
+    }
+
+    /// The format level that is durable in the log.
+    pub fn format(&self) -> watch::Receiver<Format> {
+        self.format.subscribe()
     }
 
     /// Completes when the disk has failed: what was written last is unknown, so the process must end and start again.
@@ -120,6 +148,9 @@ impl Journal {
         // What was needed when the log was last rewritten; 0: that is not known yet.
         let mut live_bytes = 0;
         loop {
+            if let Err(error) = self.write_format().await {
+                return self.fail(error);
+            }
             let batch = std::mem::take(&mut *self.waiting.lock());
             if batch.is_empty() {
                 self.wake.notified().await;
@@ -136,6 +167,21 @@ impl Journal {
                 }
             }
         }
+    }
+
+    /// Appends the format level if it has risen.
+    async fn write_format(&self) -> Result<(), DiskError> {
+        let format = *self.cell_format.lock();
+        if format <= *self.format.borrow() {
+            return Ok(());
+        }
+        match self.log.append(vec![format_record(format)]).await {
+            Ok(()) => self.format.send_modify(|durable| *durable = format),
+            // It is tried again before the next batch.
+            Err(DiskError::Full { .. }) => {}
+            Err(error @ DiskError::Failed { .. }) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Whether the log can go on.
@@ -174,8 +220,9 @@ impl Journal {
     }
 
     fn live(&self) -> Vec<Bytes> {
+        let format = *self.format.borrow();
+        let mut records = Vec::from_iter((format > Format::PREVIOUS).then(|| format_record(format)));
         let members = self.members.lock();
-        let mut records = Vec::new();
         for (name, member) in members.iter() {
             let mut add = |entries: Vec<Entry>| {
                 records.extend(entries.iter().map(|entry| agent_core::encode(name, entry)));
@@ -191,4 +238,8 @@ impl Journal {
         }
         records
     }
+}
+
+fn format_record(format: Format) -> Bytes {
+    agent_core::encode("", &Entry::Format(format))
 }

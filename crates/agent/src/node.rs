@@ -295,6 +295,7 @@ fn log_span(inner: &Inner, entries: &[Entry]) -> Option<Span> {
         Entry::Undoing { guest, .. } => Some((*guest, "agent.log.undoing")),
         Entry::Ended { guest, .. } => Some((*guest, "agent.log.ended")),
         Entry::Boot(_)
+        | Entry::Format(_)
         | Entry::Counters { .. }
         | Entry::Network(_)
         | Entry::Port(_)

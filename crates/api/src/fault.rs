@@ -347,7 +347,7 @@ pub(crate) struct Carried(pub(crate) Fault);
 impl From<store::ReadError> for Fault {
     fn from(error: store::ReadError) -> Fault {
         tracing::warn!(%error, "a request could not read the store");
-        Fault::unavailable(store::UNREADABLE)
+        Fault::unavailable(error.for_tenants())
     }
 }
 
@@ -372,6 +372,9 @@ impl From<store::CommitError> for Fault {
             store::CommitError::Unknown { .. } => {
                 tracing::warn!(%error, "a request could not be decided");
                 Fault::unavailable(store::UNDECIDED)
+            }
+            store::CommitError::Invalid(reason @ store::TxnError::NeedsFormat { .. }) => {
+                Fault::bad_request(reason.refusal())
             }
             store::CommitError::Invalid(reason) => Fault::internal(reason),
         }

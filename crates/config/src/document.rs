@@ -40,12 +40,14 @@ pub type Values = BTreeMap<Slot, Held>;
 /// The whole configuration, as of one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
-    /// The store's revision of the newest change of values or refused keys; 0: there was none.
+    /// The store's revision of the newest change of values, refused keys or the format level; 0: there was none.
     pub revision: u64,
     /// All values.
     pub values: Values,
     /// Revoked keys of removed members: they are sent with the configuration, because that reaches every process.
     pub refused: BTreeSet<KeyHash>,
+    /// The format level of the cell, sent along for the same reason.
+    pub format: release::Format,
 }
 
 /// Why this release does not apply a configured value. It is kept nevertheless, for releases that do understand it.

@@ -91,6 +91,11 @@ impl Settings {
         self.running.read().document.refused.clone()
     }
 
+    /// The format level of the cell, as far as this process knows. Features of a newer level are off.
+    pub fn format(&self) -> release::Format {
+        self.running.read().document.format
+    }
+
     /// The present document.
     pub fn document(&self) -> Arc<Document> {
         Arc::clone(&self.running.read().document)

@@ -10,6 +10,7 @@ use crate::stored::{Change, Head, Set};
 /// All values and revoked keys in the state that `reader` shows. A record that this release cannot read is left out, and stays
 /// unchanged.
 pub fn document(reader: &Reader<'_>) -> Document {
+    reader.skip_unreadable();
     let values = reader.all::<Set>().filter_map(|found| match found {
         Ok((set, _)) => Some((set.slot, set.held)),
         Err(error) => {
@@ -18,7 +19,8 @@ pub fn document(reader: &Reader<'_>) -> Document {
         }
     });
     let refused = members::refused(reader);
-    Document { revision: revision(reader).as_u64(), values: values.collect(), refused }
+    let (format, _) = store_format::mark::level(reader);
+    Document { revision: revision(reader).as_u64(), values: values.collect(), refused, format }
 }
 
 /// The history, the oldest change first, each with its revision.
@@ -37,7 +39,7 @@ pub fn reaches(reader: &Reader<'_>) -> Result<Revision, DecodeError> {
 
 fn revision(reader: &Reader<'_>) -> Revision {
     let values = reader.entry(&Head::key_of(&Head::ID)).map_or(Revision::ZERO, |entry| entry.modified);
-    values.max(members::refused_revision(reader))
+    values.max(members::refused_revision(reader)).max(store_format::mark::level(reader).1)
 }
 
 /// Follows the configuration in a view.

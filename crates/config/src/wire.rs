@@ -18,6 +18,7 @@ impl From<&Document> for wire::Document {
         };
         wire::Document {
             revision: document.revision,
+            format: document.format.to_field(),
             entries: document.values.iter().map(entry).collect(),
             refused_keys: document.refused.iter().map(|key| Bytes::copy_from_slice(&key.0)).collect(),
         }
@@ -35,6 +36,7 @@ impl From<wire::Document> for Document {
         Document {
             revision: told.revision,
             refused: refused.collect(),
+            format: release::Format::new(told.format),
             values: told.entries.into_iter().map(value).collect(),
         }
     }

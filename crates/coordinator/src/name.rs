@@ -108,7 +108,9 @@ impl Name {
     /// `None`: another process has written it meanwhile.
     async fn try_take(view: &View, own: &Owner) -> Result<Option<Name>, String> {
         let key = own.key();
-        let read = view.read(|reader| reader.entry(&key).map(|entry| (entry.modified, entry.record().cloned())));
+        let read = view.read_skipping_unreadable(|reader| {
+            reader.entry(&key).map(|entry| (entry.modified, entry.record().cloned()))
+        });
         let found = read.await.map_err(|error| error.to_string())?;
         let mut txn = Txn::new();
         match found {

@@ -226,7 +226,7 @@ impl Coordinator {
 
     async fn mine(&self) -> (Vec<(Work, Revision)>, Revision) {
         loop {
-            let listed = self.view.read(|reader| {
+            let listed = self.view.read_skipping_unreadable(|reader| {
                 let works = reader.all::<Work>().filter_map(|found| match found {
                     Ok((work, revision)) => (work.owner == self.options.owner).then_some((work, revision)),
                     Err(error) => {
@@ -246,7 +246,7 @@ impl Coordinator {
 
     async fn reload(&self, id: WorkId) -> Option<(Work, Revision)> {
         loop {
-            match self.view.read(|reader| reader.get::<Work>(&id)).await {
+            match self.view.read_skipping_unreadable(|reader| reader.get::<Work>(&id)).await {
                 Ok(Ok(found)) => return found,
                 Ok(Err(error)) => {
                     tracing::error!(work = %id, %error, "cannot read an operation; it is not run");

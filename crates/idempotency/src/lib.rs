@@ -134,6 +134,9 @@ struct Old {
 }
 
 fn oldest(reader: &Reader<'_>, owner: &str, now: Wall) -> Vec<Old> {
+    if reader.has_unreadable() {
+        return Vec::new();
+    }
     let oldest = reader.terms_under(BY_AGE, &format!("{owner}/"), (None, None)).take(OLDEST);
     let old = oldest.filter_map(|(_, key)| {
         let (kept, revision) = Kept::decode_entry(reader.entry(key)?).ok()?;

@@ -294,7 +294,7 @@ impl Images {
         if self.keeping.kept.lock().contains_key(&hash) {
             return true;
         }
-        let named = self.view.read(|reader| reader.keys_by(BY_BLOB, &hash.to_string()).next().is_some()).await;
+        let named = self.view.read(|reader| may_be_named(reader, hash)).await;
         let removed = match named {
             Ok(true) => return true,
             Ok(false) => self.let_go(hash, &[]).await.map_err(|error| error.to_string()),
@@ -353,6 +353,11 @@ impl Images {
     pub(crate) async fn shelves(&self) -> Result<Shelves, ImageError> {
         Ok(self.view.read(Shelves::read).await?)
     }
+}
+
+/// Whether an image names a blob, or an unreadable record may do so.
+pub(crate) fn may_be_named(reader: &Reader<'_>, hash: Sha256) -> bool {
+    reader.has_unreadable() || reader.keys_by(BY_BLOB, &hash.to_string()).next().is_some()
 }
 
 /// All who hold a blob, as the store knows it: services, and buckets.

@@ -106,13 +106,14 @@ pub(crate) struct Shelves {
     pub(crate) uploads: Vec<(ImageId, Upload)>,
     /// Images with data that waits to be imported, and since when.
     pub(crate) staged: Vec<(ImageId, Wall)>,
-    /// Whether every image could be read: if not, it is not known which blobs are unnamed.
+    /// Whether every record of the cell could be read: if not, it is not known which blobs are unnamed.
     pub(crate) complete: bool,
 }
 
 impl Shelves {
     pub(crate) fn read(reader: &Reader<'_>) -> Shelves {
-        let mut shelves = Shelves { complete: true, ..Shelves::default() };
+        reader.skip_unreadable();
+        let mut shelves = Shelves { complete: !reader.has_unreadable(), ..Shelves::default() };
         for found in reader.all::<Image>() {
             let Some(image) = readable(found) else {
                 shelves.complete = false;

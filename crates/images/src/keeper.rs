@@ -147,10 +147,10 @@ pub(crate) async fn run(images: Weak<Images>) {
 }
 
 /// What a look is based on: equal as long as no record of it has changed, and all is needed that is kept for others.
-type Grounds = ([(usize, u64); 4], usize);
+type Grounds = ([(usize, u64); 4], usize, bool);
 
 fn grounds(reader: &Reader<'_>) -> Grounds {
-    (extent(reader), unneeded(reader).len())
+    (extent(reader), unneeded(reader).len(), reader.has_unreadable())
 }
 
 async fn records_changed(world: &World, view: &View, seen: Grounds) {

@@ -89,6 +89,9 @@ impl Images {
 
 /// The images that were kept for others and that nobody needs any more.
 pub(crate) fn unneeded(reader: &Reader<'_>) -> Vec<ImageId> {
+    if reader.has_unreadable() {
+        return Vec::new();
+    }
     let of_nobody = Part::Owned(Project::new(NOBODY), Visibility::Private);
     let kept = ImageList { parts: vec![of_nobody], hidden: true, name: None };
     let ids = kept.keys(reader).filter_map(|key| key.to_text().strip_prefix(Image::TABLE)?.parse().ok());

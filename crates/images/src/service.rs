@@ -119,7 +119,7 @@ impl From<Undecided> for ImageError {
 impl From<ReadError> for ImageError {
     fn from(error: ReadError) -> ImageError {
         tracing::warn!(%error, "a request could not read the store");
-        ImageError::Unavailable { reason: store::UNREADABLE.into() }
+        ImageError::Unavailable { reason: error.for_tenants().into() }
     }
 }
 

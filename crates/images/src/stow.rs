@@ -23,7 +23,7 @@ use crate::holders::{Object, ObjectState};
 use crate::image::Sha256;
 use crate::keeper::{Live, Stowing};
 use crate::others::{Refusal, Wanted};
-use crate::service::{BY_BLOB, Images};
+use crate::service::Images;
 
 /// Bytes that are sent at once. S3 takes up to 10,000 parts, and none but the last below 5 MiB.
 const PART_BYTES: usize = 8 << 20;
@@ -162,7 +162,7 @@ impl Images {
         // From here on nobody begins to rely on it, and this sees all who do.
         let is_in_use = self.among.bucket().as_ref() == Some(&closed.bucket);
         let needed = self.view.read(|reader| {
-            let is_named = reader.keys_by(BY_BLOB, &closed.hash.to_string()).next().is_some();
+            let is_named = crate::hold::may_be_named(reader, closed.hash);
             // The blob may have been written anew while this object was closed.
             let is_replaced = Object::whole(reader, closed.hash, &closed.bucket).is_some();
             is_named && !is_replaced && (is_in_use || holders_of(reader, closed.hash).is_empty())

@@ -30,6 +30,7 @@ mod store_location;
 mod table;
 mod this_program;
 mod up;
+mod upgrade;
 
 use clap::Parser;
 
@@ -58,6 +59,7 @@ pub fn run() -> anyhow::Result<bool> {
             args::NodesCommand::Question(question) => ask::run(&node.ask, question.into()),
             args::NodesCommand::Maintenance(asked) => return maintenance::run(&node.ask, asked),
         },
+        Command::Upgrade(args) => upgrade::run(&args),
         Command::Reservation(held) => ask::run(&held.ask, held.question.into()),
         Command::Audit(audit) => return ask::audit(&audit),
         Command::Why(why) => ask::run(&why.ask, Question::Placements(PlacementsQuestion::Why(why.server))),

@@ -20,6 +20,7 @@
 
 mod cell;
 mod credentials_key;
+mod etcd_user;
 mod joined;
 mod stored_at;
 mod token_key;
@@ -39,6 +40,7 @@ use store::Generation;
 use world::World;
 
 pub use cell::{Cell, DriverKind};
+pub use etcd_user::EtcdUser;
 pub use joined::{Given, Joined, Keys, Quorum, key_for};
 pub use stored_at::StoredAt;
 
@@ -288,13 +290,13 @@ impl Home {
         self.read_pki("quorum.crt")
     }
 
-    /// What processes of `role` show to the quorum.
-    pub fn quorum_client(&self, world: &World, role: Role) -> anyhow::Result<Issued> {
-        let name = format!("quorum-{role}");
-        if let Some(given) = self.given_quorum_client(role)? {
+    /// Key and certificate of an etcd user.
+    pub fn quorum_client(&self, world: &World, user: EtcdUser) -> anyhow::Result<Issued> {
+        let name = format!("quorum-{user}");
+        if let Some(given) = self.given_quorum_client(user)? {
             return Ok(given);
         }
-        let issue = || Ok(self.quorum_authority(world)?.issue_named(world, role.as_str(), &[])?);
+        let issue = || Ok(self.quorum_authority(world)?.issue_named(world, &user.to_string(), &[])?);
         self.keep(world, &name, Duration::ZERO, |_| Ok(true), issue)
     }
 
@@ -402,6 +404,10 @@ pub struct Bootstrap {
     /// Addresses of liveness instances, as address:port. One good one is enough.
     #[serde(default)]
     pub liveness: Vec<String>,
+    /// The format level of the cell, in homes without a store or an agent's log that would record it. Older releases refuse a
+    /// file with this field, and so do not start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub minimum_format: Option<u32>,
 }
 
 impl Home {
@@ -415,6 +421,9 @@ impl Home {
         };
         let bootstrap: Bootstrap = serde_json::from_str(&text)
             .with_context(|| format!("{} is not of the form {{\"liveness\": [\"address:port\"]}}", file.display()))?;
+        if let Some(format) = bootstrap.minimum_format.filter(|format| *format > release::Format::CURRENT.number()) {
+            bail!("the cell has format {format}, which this release does not support: install a newer release");
+        }
         for address in &bootstrap.liveness {
             let _address: SocketAddr =
                 address.parse().with_context(|| format!("{address:?} in {} is no address:port", file.display()))?;
@@ -427,11 +436,21 @@ impl Home {
     pub fn note_instances(&self, addresses: &[String], elsewhere: bool) -> anyhow::Result<()> {
         let file = self.dir.join("bootstrap.json");
         let known = self.bootstrap()?;
-        let fresh = Bootstrap { liveness: addresses.to_vec() };
+        let fresh = Bootstrap { liveness: addresses.to_vec(), ..known };
         if addresses.is_empty() || !(elsewhere || file.exists()) || known == fresh {
             return Ok(());
         }
         write_private(&file, serde_json::to_string_pretty(&fresh)?.as_bytes())
+    }
+
+    /// Records the format level of the cell in the bootstrap file, if it has risen.
+    pub fn note_format(&self, format: release::Format) -> anyhow::Result<()> {
+        let known = self.bootstrap()?;
+        if format <= release::Format::new(known.minimum_format.unwrap_or_default()) {
+            return Ok(());
+        }
+        let raised = Bootstrap { minimum_format: Some(format.number()), ..known };
+        write_private(&self.dir.join("bootstrap.json"), serde_json::to_string_pretty(&raised)?.as_bytes())
     }
 
     /// Notes where a control process answers, for the operator's commands.

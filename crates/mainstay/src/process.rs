@@ -6,6 +6,7 @@
 pub mod agents;
 pub mod control;
 pub mod etcd_store;
+pub mod etcd_users;
 mod fencing;
 pub mod logs;
 pub mod membership;
@@ -13,6 +14,7 @@ pub mod options;
 pub mod renew;
 pub mod tiny_image;
 
+mod format;
 mod join;
 mod metrics;
 mod offers_file;
@@ -22,5 +24,7 @@ mod request_metrics;
 mod shared_machine;
 mod store_check;
 
-/// The release of this program.
-pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// The commit that this program was built from.
+pub const COMMIT: &str = env!("MAINSTAY_BUILD_COMMIT");
+/// The version of this program, with its commit as build metadata.
+pub const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("MAINSTAY_BUILD_COMMIT"));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use pki::{Identity, Role};
+use release::Format;
 use rpc::Target;
 use world::Wall;
 
@@ -24,7 +25,7 @@ pub struct Listing {
     pub machine: String,
     /// The release that it runs.
     pub release: String,
-    /// The versions of the calls between processes that it understands.
+    /// The format levels that it accepts of its peers.
     pub speaks: Speaks,
     /// How much of its capacity is in use, in thousandths; coarse, so that it changes seldom.
     pub load: u32,
@@ -36,7 +37,7 @@ pub struct Listing {
     pub status: Status,
 }
 
-/// A range of versions, both ends included.
+/// A range of format levels, both ends included. Release 0.1.0 states 1 for both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Speaks {
     /// The oldest.
@@ -46,8 +47,13 @@ pub struct Speaks {
 }
 
 impl Speaks {
-    /// What this release speaks.
-    pub const NOW: Speaks = Speaks { least: 1, most: 1 };
+    /// The range of this release until an upgrade is finished.
+    pub const NOW: Speaks = Speaks { least: 1, most: Format::CURRENT.number() };
+
+    /// The range of this release in a cell of level `format`.
+    pub fn in_cell(format: Format) -> Speaks {
+        Speaks { least: format.to_field().max(Speaks::NOW.least), ..Speaks::NOW }
+    }
 
     /// Whether both understand some version.
     pub fn meets(self, other: Speaks) -> bool {

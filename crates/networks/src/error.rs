@@ -231,6 +231,6 @@ impl From<Undecided> for NetError {
 impl From<ReadError> for NetError {
     fn from(error: ReadError) -> NetError {
         tracing::warn!(%error, "a request could not read the store");
-        NetError::Busy(store::UNREADABLE.into())
+        NetError::Busy(error.for_tenants().into())
     }
 }

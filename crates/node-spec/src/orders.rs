@@ -5,6 +5,19 @@ use std::collections::BTreeMap;
 /// The fact in which a node says it.
 pub const FACT: &str = "orders";
 
+/// The fact with the newest format level that the node's agent supports. An agent of release 0.1.0 removes it.
+const FORMAT_FACT: &str = "format";
+
+/// The facts that describe this release's agent.
+pub fn own_facts() -> [(String, String); 2] {
+    [(FACT.to_owned(), Level::OWN.word()), (FORMAT_FACT.to_owned(), release::Format::CURRENT.to_string())]
+}
+
+/// The newest format level that the agent of a node with these facts supports.
+pub fn format_in(facts: &BTreeMap<String, String>) -> release::Format {
+    release::Format::from_text(facts.get(FORMAT_FACT).map(String::as_str))
+}
+
 /// What agents have learnt, in the order in which they did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {

@@ -56,7 +56,7 @@ impl From<Undecided> for HostError {
 impl From<ReadError> for HostError {
     fn from(error: ReadError) -> HostError {
         tracing::warn!(%error, "a request could not read the store");
-        HostError::Busy(store::UNREADABLE.into())
+        HostError::Busy(error.for_tenants().into())
     }
 }
 

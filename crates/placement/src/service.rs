@@ -77,7 +77,7 @@ impl From<Undecided> for Refusal {
 impl From<ReadError> for Refusal {
     fn from(error: ReadError) -> Refusal {
         tracing::warn!(%error, "a change could not read the store");
-        Refusal::Busy(store::UNREADABLE.into())
+        Refusal::Busy(error.for_tenants().into())
     }
 }
 
@@ -92,6 +92,7 @@ fn too_much(error: &TxnError) -> Refusal {
         TxnError::TooLarge { .. } | TxnError::ValueTooLarge { .. } | TxnError::BadKey { .. } => format!(
             "This is more than the store takes at once ({error}). Nothing was done: ask for less, or use shorter names."
         ),
+        TxnError::NeedsFormat { .. } => error.refusal(),
         TxnError::KeyTwice { .. } | TxnError::WrongKind { .. } | TxnError::Repeatable => {
             tracing::error!(%error, "a change was planned wrongly");
             format!("This cannot be done ({error}).")

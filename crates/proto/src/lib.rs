@@ -1,8 +1,10 @@
 //! Every message that crosses a process or a restart, generated from the files under `proto/`.
 //!
 //! One package per service and version: `proto::agent::v1`, `proto::store::v1`, …; stored records are in packages of
-//! their own (`proto::compute::state::v1`), so that the wire and the disk change independently. Nothing in here has
-//! behaviour; each edge converts to and from its own domain types in one module.
+//! their own (`proto::compute::state::v1`), so that the wire and the disk change independently. Each edge converts
+//! to and from its own domain types in one module. [`mod@format`] knows the fields that the previous release lacks.
+
+pub mod format;
 
 #[expect(
     missing_docs,

@@ -3,7 +3,15 @@
 //! What a table is about stands beside its record ([`store::Record::ABOUT`]); here it is only gathered, so that events, audits and rights
 //! in etcd know every table. A house rule sees that no crate with tables is missing.
 
+mod format;
+#[cfg(test)]
+mod unreadable_tests;
+
+use std::sync::LazyLock;
+
 use store::{Index, Table, WrittenBy};
+
+pub use format::required_format;
 
 /// The tables of each crate.
 const CRATES: &[&[Table]] = &[
@@ -18,7 +26,8 @@ const CRATES: &[&[Table]] = &[
     idempotency::TABLES,
     placement::TABLES,
     servers::TABLES,
-    store_copy::TABLES,
+    store_format::TABLES,
+    upgrade::TABLES,
     volumes::TABLES,
 ];
 
@@ -29,7 +38,14 @@ pub fn tables() -> impl Iterator<Item = &'static Table> {
 
 /// The table that a key belongs to; other keys are counters and claims.
 pub fn table_of(key: &[u8]) -> Option<&'static Table> {
-    tables().find(|table| key.starts_with(table.prefix.as_bytes()))
+    static SORTED: LazyLock<Vec<&'static Table>> = LazyLock::new(|| {
+        let mut all: Vec<_> = tables().collect();
+        all.sort_by_key(|table| table.prefix);
+        all
+    });
+    // No prefix begins another one, so only the last one that sorts before the key can match.
+    let candidates = &SORTED[..SORTED.partition_point(|table| table.prefix.as_bytes() <= key)];
+    candidates.last().copied().filter(|table| key.starts_with(table.prefix.as_bytes()))
 }
 
 /// What only processes of one kind write: the beginnings of its keys, in order.
@@ -51,7 +67,7 @@ pub fn indexes() -> Vec<Index> {
         idempotency::indexes(),
         volumes::indexes(),
     ];
-    all.into_iter().flatten().collect()
+    all.into_iter().flatten().chain([Index::of_unreadable(table_of)]).collect()
 }
 
 #[cfg(test)]
@@ -64,6 +80,7 @@ mod tests {
         for one in &all {
             assert!(one.ends_with('/'), "{one}");
             let same = all.iter().filter(|other| other.starts_with(one)).count();
+            assert_eq!(table_of(format!("{one}id").as_bytes()).map(|table| table.prefix), Some(*one));
             assert_eq!(same, 1, "{one} begins the keys of {same} tables");
         }
     }

@@ -60,6 +60,8 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.maintenance.v1.MaintenanceService/Drain", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Undrain", &[Role::Operator]),
     rule("/mainstay.maintenance.v1.MaintenanceService/Fence", &[Role::Operator]),
+    rule("/mainstay.upgrade.v1.UpgradeService/GetStatus", SHOWN),
+    rule("/mainstay.upgrade.v1.UpgradeService/Finish", &[Role::Operator]),
     rule("/mainstay.reservation.v1.ReservationsService/Create", &[Role::Operator]),
     rule("/mainstay.reservation.v1.ReservationsService/List", &[Role::Operator]),
     rule("/mainstay.reservation.v1.ReservationsService/Extend", &[Role::Operator]),

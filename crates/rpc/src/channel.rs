@@ -12,7 +12,7 @@ use tower_service::Service;
 use world::BoxFuture;
 
 use crate::error::Error;
-use crate::headers;
+use crate::{format, headers};
 
 /// Where a call goes: a process by role and name, and where it listens (empty: within this process or simulation).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,6 +117,7 @@ impl Service<Request<Body>> for Channel {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let cx = self.cx.clone();
         headers::write(request.headers_mut(), &cx);
+        format::write(request.headers_mut());
         let (wire, see) = (Arc::clone(&self.wire), self.see.clone());
         Box::pin(async move {
             if cx.left().is_zero() {
@@ -127,7 +128,7 @@ impl Service<Request<Body>> for Channel {
                     if let (Ok(response), Some(see)) = (&result, see) {
                         see(response.headers());
                     }
-                    result
+                    result.and_then(|response| format::missing_method(response.headers()).map_or(Ok(response), Err))
                 }
                 Err(_) => Err(Error::unknown("no answer before the deadline").into()),
             }

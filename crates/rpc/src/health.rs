@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use proto::health::v1 as wire;
 use proto::health::v1::health_service_server::{HealthService, HealthServiceServer};
 use tonic::{Request, Response, Status};
@@ -20,8 +21,11 @@ struct Inner {
     serving: AtomicBool,
     views: OnceLock<Box<dyn Fn() -> Views + Send + Sync>>,
     metrics: OnceLock<String>,
-    troubles: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
+    troubles: Mutex<Vec<Troubles>>,
 }
+
+/// Returns the present problems of one part of the process.
+type Troubles = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 /// How far a process's views of the store are.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,7 +49,7 @@ impl Health {
             serving: AtomicBool::new(false),
             views: OnceLock::new(),
             metrics: OnceLock::new(),
-            troubles: OnceLock::new(),
+            troubles: Mutex::default(),
         }))
     }
 
@@ -64,9 +68,9 @@ impl Health {
         let _first_wins = self.0.metrics.set(address);
     }
 
-    /// `troubles` returns its present problems, and what to do about them.
+    /// Adds a source of problems: `troubles` returns the present ones, and what to do about them.
     pub fn troubles(&self, troubles: impl Fn() -> Vec<String> + Send + Sync + 'static) {
-        let _first_wins = self.0.troubles.set(Box::new(troubles));
+        self.0.troubles.lock().push(Box::new(troubles));
     }
 
     /// The present answer.
@@ -86,7 +90,7 @@ impl Health {
             revision: views.revision,
             view_entries: views.entries,
             metrics: inner.metrics.get().cloned().unwrap_or_default(),
-            troubles: inner.troubles.get().map(|troubles| troubles()).unwrap_or_default(),
+            troubles: inner.troubles.lock().iter().flat_map(|troubles| troubles()).collect(),
         }
     }
 

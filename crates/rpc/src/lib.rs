@@ -10,6 +10,7 @@
 //! - [`Link`] tells when the host at the other end of a call's connection was last heard, and a [`Prober`] tries to connect to
 //!   a silent host.
 //! - [`Plain`] connects to a program on this machine that is not part of the cell.
+//! - Every call states its sender's format level ([`format_of`]), and a [`Server`] refuses peers that are too old.
 //! - [`Error`] has a [`Verdict`]: *no*, *not now*, or *unknown outcome*. Undo and retry depend on it.
 //!
 //! The cut between the real and the simulated world is the `tower::Service` of requests: everything in this crate but
@@ -18,6 +19,7 @@
 pub mod authz;
 mod channel;
 mod error;
+mod format;
 mod headers;
 mod health;
 mod held;
@@ -31,6 +33,7 @@ pub mod tls;
 
 pub use channel::{Channel, Peers, See, Seen, Target, Wire};
 pub use error::{Error, Verdict, may_go_elsewhere};
+pub use format::format_of;
 pub use health::{Health, Views};
 pub use held::hold_until_end;
 pub use link::{Link, link_of};

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use http::{HeaderMap, Request, Response};
 use permits::Permits;
-use pki::Identity;
+use pki::{Identity, Role};
+use release::Format;
 use telemetry::metrics::{Counter, Gauge, Histogram, Metrics, table};
 use telemetry::{Cx, Ring};
 use tonic::body::Body;
@@ -20,7 +21,7 @@ use crate::channel::Wire;
 use crate::error::{Error, Verdict, elsewhere};
 use crate::held::{end_with, hold_until_end};
 use crate::leaving::{Leaving, Stage};
-use crate::{authz, headers};
+use crate::{authz, format, headers};
 
 /// How long connections may take to close after everything on them has been answered.
 const HANG_UP_MAX: Duration = Duration::from_secs(2);
@@ -60,6 +61,7 @@ pub struct Server {
     metrics: Arc<Measures>,
     leaving: Leaving,
     stamp: Arc<OnceLock<Stamp>>,
+    minimum_format: format::Minimum,
 }
 
 /// Adds headers to the head of every answer.
@@ -102,6 +104,7 @@ impl Server {
             metrics,
             leaving: Leaving::new(),
             stamp: Arc::default(),
+            minimum_format: format::Minimum::default(),
         }
     }
 
@@ -109,6 +112,11 @@ impl Server {
     /// the first stamp counts.
     pub fn stamp(&self, stamp: impl Fn(&mut HeaderMap) + Send + Sync + 'static) {
         let _first_wins = self.stamp.set(Box::new(stamp));
+    }
+
+    /// Refuses peers below this format level from now on. A lower level than before changes nothing.
+    pub fn require_format(&self, format: Format) {
+        self.minimum_format.raise(format);
     }
 
     /// Accepts no new calls from now on, except those of this very process: they are answered *not now*, in a way that makes
@@ -178,6 +186,12 @@ impl Server {
             self.metrics.refused.count(&["not allowed"]);
             return refusal.into_http();
         }
+        let (role, peer_format) =
+            (request.extensions().get::<Peer>().map(|peer| peer.0.role), format::read(request.headers()));
+        if let Some(refusal) = self.minimum_format.refusal(peer_format).filter(|_| role != Some(Role::Operator)) {
+            self.metrics.refused.count(&["old format"]);
+            return refusal.into_http();
+        }
         let under_way = (!authz::is_endless(&method)).then(|| self.leaving.calls().begin());
         if self.leaving.has_left() && request.extensions().get::<Inside>().is_none() && !is_early(&method) {
             self.metrics.refused.count(&["leaving"]);
@@ -215,7 +229,13 @@ impl Server {
                     closed.await;
                     elsewhere("leaving", "this process has left")
                 });
-                response.map(|body| end_with(body, end))
+                let response = response.map(|body| end_with(body, end));
+                // Older control processes keep their streams: they exit when their watch of the store shows the new level.
+                if role == Some(Role::Agent) && peer_format < Format::CURRENT {
+                    let outdated = Box::pin(self.minimum_format.clone().exceeds(peer_format));
+                    return response.map(|body| end_with(body, outdated));
+                }
+                response
             }
         }
     }
@@ -247,11 +267,7 @@ fn permitted(request: &Request<Body>, method: &str) -> Result<(), Status> {
         }
         return Err(Status::unauthenticated("the peer has no identity"));
     };
-    if authz::may(identity.role, method) {
-        Ok(())
-    } else {
-        Err(Status::permission_denied(format!("{identity} may not call {method}")))
-    }
+    if authz::may(identity.role, method) { Ok(()) } else { Err(format::denial(identity, method)) }
 }
 
 /// The method's name from the table, which is static and one of a limited number.

@@ -96,7 +96,11 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
 /// `false`: the cell has nothing that belongs to this guest.
 async fn one(world: &World, view: &View, node: &str, id: ServerId, report: &GuestReport) -> Result<bool, String> {
     let recorded = view.decide(|reader, txn| {
-        let (server, has_claim) = known(reader, id).map_err(|error| error.to_string())?;
+        let Ok((server, has_claim)) = known(reader, id) else {
+            // The node's other guests do not depend on this record. The node reports again with its next session.
+            reader.skip_unreadable();
+            return Ok(true);
+        };
         let Some((server, revision, placed)) = server else { return Ok(has_claim) };
 
         if placed.as_deref() != Some(node) {

@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use prost::Message;
 use proto::backup::state::v1 as stored;
+use release::Format;
 use ring::digest::{Context, SHA256};
 use store::port::Snapshot;
 use store::{Entry, Key, ReadError, Revision, Value};
@@ -18,8 +19,10 @@ use world::Wall;
 
 /// What every backup begins with.
 const MAGIC: &[u8; 8] = b"MSBACKUP";
-/// The version of the format that this release writes, and the newest that it reads.
-const FORMAT: u32 = 1;
+/// The version of the file format that states the cell's format level: the newest that this release reads.
+const FORMAT: u32 = 2;
+/// The version for cells of format 2. Release 0.1.0 reads only this one, so it cannot restore a newer cell.
+const FORMAT_WITHOUT_LEVEL: u32 = 1;
 /// The largest frame.
 const FRAME_BYTES_MAX: u32 = 64 << 20;
 /// Kind, length, checksum.
@@ -40,6 +43,8 @@ pub struct Header {
     pub at: Wall,
     /// The release that made it.
     pub release: String,
+    /// The format level of the cell.
+    pub cell_format: Format,
 }
 
 /// A backup cannot be read.
@@ -54,6 +59,9 @@ pub enum BackupError {
         /// Its format.
         found: u32,
     },
+    /// It holds a cell of a newer release.
+    #[error("the backup holds a cell of format {0}, which this release does not support: use the release that made it")]
+    NewerCell(Format),
     /// It ends too early.
     #[error("the backup is incomplete: it ends in the middle, because making it was interrupted")]
     Cut,
@@ -83,7 +91,8 @@ impl Writer {
     pub fn begin(header: &Header) -> (Writer, Bytes) {
         let mut writer = Writer { digest: Context::new(&SHA256), entries: 0 };
         let header = stored::Header {
-            format: FORMAT,
+            format: if header.cell_format > Format::PREVIOUS { FORMAT } else { FORMAT_WITHOUT_LEVEL },
+            cell_format: header.cell_format.to_field(),
             cell: header.cell.clone(),
             revision: header.revision.as_u64(),
             at_us: header.at.as_micros(),
@@ -173,14 +182,19 @@ impl<R: Read> Reader<R> {
             return Err(damaged("it does not begin with a header"));
         }
         let header = stored::Header::decode(payload).map_err(|error| damaged(error.to_string()))?;
-        if header.format != FORMAT {
+        if !(FORMAT_WITHOUT_LEVEL..=FORMAT).contains(&header.format) {
             return Err(BackupError::Newer { found: header.format });
+        }
+        let cell_format = Format::new(header.cell_format);
+        if cell_format > Format::CURRENT {
+            return Err(BackupError::NewerCell(cell_format));
         }
         let header = Header {
             cell: header.cell,
             revision: Revision::from_u64(header.revision),
             at: Wall::from_micros(header.at_us),
             release: header.release,
+            cell_format,
         };
         Ok(Reader { from, digest, entries: 0, last: None, ended: false, header })
     }

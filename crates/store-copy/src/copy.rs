@@ -19,11 +19,12 @@
 //! says that it is abandoned. So that is committed as the very next commit after the copied state; otherwise the copy is
 //! refused and must be run again, with the processes of the cell stopped.
 
+use release::Format;
 use store::{CommitError, KeyRange, Record, Revision, Store, Txn};
+use store_format::{Mark, NotACell, State};
 use world::Wall;
 
 use crate::fill::{self, Carry, CopyError, Filled};
-use crate::mark::{Mark, NotACell, State};
 
 /// The two ends, for people and for the marks: the same words at each run.
 #[derive(Clone, Debug)]
@@ -48,7 +49,11 @@ pub async fn copy(source: &dyn Store, target: &dyn Store, ends: &Ends, carry: Ca
         let wanted = before.next().unwrap_or(before);
         return Err(CopyError::Generation { found: generation, wanted });
     }
-    let arriving = Mark { state: State::Arriving, place: ends.from.clone(), generation, at: ends.at };
+    let format = Mark::of(source).await?.map_or(Format::PREVIOUS, |(mark, _)| mark.format);
+    if format > Format::CURRENT {
+        return Err(NotACell::TooNew { format, supported: Format::CURRENT }.into());
+    }
+    let arriving = Mark { state: State::Arriving, place: ends.from.clone(), generation, at: ends.at, format };
     let here = |mark: &Mark| mark.state == State::Here && mark.place == ends.from;
     if let Some(revision) = left
         && let Some((mark, at)) = Mark::of(target).await?

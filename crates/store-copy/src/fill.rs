@@ -11,8 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use store::port::{LIMITS, Snapshot};
 use store::{CommitError, Entry, Generation, Key, KeyRange, Op, ReadError, Record, Revision, Store, Txn, Value};
-
-use crate::mark::{Mark, NotACell, State};
+use store_format::{Mark, NotACell, State};
 
 /// Times that a commit with an unknown outcome is sent again.
 const TRIES_MAX: usize = 16;
@@ -175,6 +174,9 @@ async fn begin(target: &dyn Store, arriving: &Mark) -> Result<Revision, CopyErro
         // The cell comes back from where it went: what is here is what it was before.
         Some((Mark { state: State::Left, place, .. }, revision)) if place == arriving.place => {
             txn.replace(Mark::KEY, revision, arriving.encode());
+        }
+        Some((Mark { state: State::Here, place, .. }, _)) if place.is_empty() => {
+            return Err(CopyError::NotEmpty { found: "it is a cell".into() });
         }
         Some((Mark { state: State::Here, place, .. }, _)) => {
             return Err(CopyError::NotEmpty { found: format!("it is a cell, which came from {place}") });

@@ -2,10 +2,8 @@
 //!
 //! A restore is a copy from a file. Both fill an empty store through the port, compare every entry, and only then declare the
 //! store a cell. The new store has a later generation than the old one, so everything from it outranks everything from before:
-//! revisions, epochs and descriptions stay comparable.
+//! revisions, epochs and descriptions stay comparable. The format level stays the same.
 //!
-//! - [`mark`]: the state that a store records about itself: half filled, complete, abandoned. Check it before opening a store
-//!   as a cell.
 //! - [`mod@fill`]: fills a store from a source, so that it can be repeated after a crash at any point.
 //! - [`mod@copy`]: from store to store: the order in which one is abandoned and the other declared complete.
 //! - [`backup`]: the format of a backup file.
@@ -16,15 +14,8 @@
 pub mod backup;
 pub mod copy;
 pub mod fill;
-pub mod mark;
 #[cfg(test)]
 mod tests;
 
 pub use copy::copy;
 pub use fill::{Carry, CopyError, Source, fill};
-pub use mark::{Mark, NotACell, State};
-
-store::tables! {
-    /// All tables of this crate.
-    pub TABLES: mark::Mark
-}

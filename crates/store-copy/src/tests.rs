@@ -8,11 +8,11 @@ use bytes::Bytes;
 use store::double::Forgetful;
 use store::port::Snapshot;
 use store::{CommitError, Entry, Generation, Key, KeyRange, ReadError, Revision, Store, Txn, Value, View, memory};
+use store_format::mark::{Mark, NotACell, State, check, left};
 use world::{Wall, World};
 
 use crate::backup::{BackupError, Header, Reader, Writer};
 use crate::copy::Ends;
-use crate::mark::{Mark, NotACell, State, check, left};
 use crate::{CopyError, copy, fill};
 
 fn world() -> World {
@@ -201,8 +201,13 @@ impl store::double::Double for Busy {
 
 /// A backup of three entries in two pages.
 fn backup() -> (Header, Vec<u8>, Vec<(Key, Entry)>) {
-    let header =
-        Header { cell: "c".into(), revision: Revision::from_u64(9), at: Wall::from_micros(1), release: "1".into() };
+    let header = Header {
+        cell: "c".into(),
+        revision: Revision::from_u64(9),
+        at: Wall::from_micros(1),
+        release: "1".into(),
+        cell_format: release::Format::CURRENT,
+    };
     let entry = |name: &str, value| {
         let (created, modified) = (Revision::from_u64(1), Revision::from_u64(9));
         (Key::from(name), Entry { value, created, modified })
@@ -265,7 +270,13 @@ fn complete_restore_starts_the_next_generation() {
         let (_, file, entries) = backup();
         let generation = Generation::new(4).unwrap();
         let target = memory::open_at(&world(), generation);
-        let arriving = Mark { state: State::Arriving, place: "b".into(), generation, at: Wall::from_micros(1) };
+        let arriving = Mark {
+            state: State::Arriving,
+            place: "b".into(),
+            generation,
+            at: Wall::from_micros(1),
+            format: release::Format::CURRENT,
+        };
         let cut = File(file[..file.len() - 1].to_vec());
         fill(&cut, &target, &arriving, &carry).await.unwrap_err();
         assert!(matches!(check(&target).await, Err(NotACell::Half { .. })));

@@ -3,6 +3,8 @@
 //! The member that answered last is asked first. A member that fails is asked after the others, for a pause that doubles while
 //! it keeps failing. A read continues with the next member until its time is over. A change continues only if it certainly did
 //! not happen; otherwise its caller has to find out.
+//!
+//! A process may have two identities. The one that etcd accepted last is used first, and a denied call is repeated with the other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -53,6 +55,13 @@ pub(crate) enum CallError {
     Full,
 }
 
+impl CallError {
+    /// Whether the user lacks the rights for the call.
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self, CallError::Refused(why) if why.ends_with("permission denied"))
+    }
+}
+
 impl std::fmt::Display for CallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -66,7 +75,10 @@ impl std::fmt::Display for CallError {
 /// etcd.
 pub(crate) struct Cluster {
     world: World,
-    members: Vec<Member>,
+    /// The members, with separate connections for each identity.
+    by_identity: Vec<Vec<Member>>,
+    /// The identity that is used first.
+    identity: AtomicUsize,
     /// The member that is asked first.
     first: AtomicUsize,
     user: Option<User>,
@@ -98,14 +110,15 @@ struct Avoid {
 }
 
 impl Cluster {
-    pub(crate) fn new(world: &World, endpoints: Vec<Endpoint>, user: Option<User>) -> Cluster {
+    pub(crate) fn new(world: &World, by_identity: Vec<Vec<Endpoint>>, user: Option<User>) -> Cluster {
         let member =
             |endpoint| Member { endpoint, calls: Slot::default(), watches: Slot::default(), avoid: Mutex::default() };
         // Not all processes of a cell shall begin with the same member.
-        let first = usize::try_from(world.random_below(endpoints.len() as u64)).unwrap_or(0);
+        let first = usize::try_from(world.random_below(by_identity.first().map_or(1, Vec::len) as u64)).unwrap_or(0);
         Cluster {
             world: world.clone(),
-            members: endpoints.into_iter().map(member).collect(),
+            by_identity: by_identity.into_iter().map(|all| all.into_iter().map(member).collect()).collect(),
+            identity: AtomicUsize::new(0),
             first: AtomicUsize::new(first),
             user,
             token: Mutex::default(),
@@ -153,7 +166,7 @@ impl Cluster {
             // The stream of requests stays open: its end would be the end of the watch.
             let requests = stream::iter([create]).chain(stream::pending());
             let mut client = WatchClient::new(call.line.clone()).max_decoding_message_size(usize::MAX);
-            async move { Ok(client.watch(call.with(requests)?).await?.into_inner()) }.boxed()
+            async move { created(client.watch(call.with(requests)?).await?.into_inner()).await }.boxed()
         };
         self.patiently(Purpose::Watches, &watch).await
     }
@@ -176,11 +189,42 @@ impl Cluster {
         span + Duration::from_micros(self.world.random_below(micros))
     }
 
-    /// Asks one member after the other, each once. A call that may have been carried out is repeated only if it is `harmless`.
+    /// Asks the members with one identity, and with the other if etcd denies the call.
     async fn round<T: Send>(&self, purpose: Purpose, act: &Act<'_, T>, harmless: bool) -> Result<T, CallError> {
+        let first = self.identity.load(Ordering::Relaxed);
+        let other = (first + 1) % self.by_identity.len();
+        let mut identity = first;
+        loop {
+            let members = &self.by_identity[identity];
+            let answer = self.round_as(members, purpose, act, harmless).await;
+            let is_denied = answer.as_ref().is_err_and(CallError::is_denial);
+            if is_denied && other != first {
+                // The certificate may be replaced before the next attempt. Calls in progress keep their connection.
+                for member in members {
+                    drop(member.slot(purpose).try_lock().map(|mut line| line.take()));
+                }
+            }
+            if !is_denied || identity == other {
+                if answer.is_ok() && identity != first {
+                    self.identity.store(identity, Ordering::Relaxed);
+                }
+                return answer;
+            }
+            identity = other;
+        }
+    }
+
+    /// Asks one member after the other, each once. A call that may have been carried out is repeated only if it is `harmless`.
+    async fn round_as<T: Send>(
+        &self,
+        members: &[Member],
+        purpose: Purpose,
+        act: &Act<'_, T>,
+        harmless: bool,
+    ) -> Result<T, CallError> {
         let mut last = CallError::NotSent("there is no member to ask".into());
-        for index in self.order() {
-            let member = &self.members[index];
+        for index in self.order(members) {
+            let member = &members[index];
             let error = match self.try_one(member, purpose, act).await {
                 Ok(done) => {
                     *member.avoid.lock() = Avoid::default();
@@ -205,10 +249,10 @@ impl Cluster {
     }
 
     /// The members in the order in which they should be asked.
-    fn order(&self) -> Vec<usize> {
-        let (now, first, count) = (self.world.now(), self.first.load(Ordering::Relaxed), self.members.len());
+    fn order(&self, members: &[Member]) -> Vec<usize> {
+        let (now, first, count) = (self.world.now(), self.first.load(Ordering::Relaxed), members.len());
         let mut order: Vec<usize> = (0..count).map(|step| (first + step) % count).collect();
-        order.sort_by_key(|index| Some(self.members[*index].avoid.lock().until).filter(|until| *until > now));
+        order.sort_by_key(|index| Some(members[*index].avoid.lock().until).filter(|until| *until > now));
         order
     }
 
@@ -319,14 +363,27 @@ fn txn(call: Call, request: pb::TxnRequest) -> BoxFuture<'static, Result<pb::Txn
     async move { Ok(client.txn(call.with(request)?).await?.into_inner()) }.boxed()
 }
 
+/// Reads the first response of a watch, in which etcd confirms or denies it. Events follow in later responses.
+async fn created(mut stream: Streaming<pb::WatchResponse>) -> Result<Streaming<pb::WatchResponse>, Status> {
+    let first = stream.message().await?.ok_or_else(|| Status::unavailable("the watch ended at once"))?;
+    if !first.canceled {
+        return Ok(stream);
+    }
+    let reason = first.cancel_reason.rsplit("etcdserver: ").next().unwrap_or_default();
+    Err(Status::permission_denied(format!("etcdserver: {reason}")))
+}
+
 impl Member {
-    async fn line(&self, world: &World, purpose: Purpose) -> Result<Line, Status> {
-        let slot = match purpose {
+    fn slot(&self, purpose: Purpose) -> &Slot {
+        match purpose {
             Purpose::Calls => &self.calls,
             Purpose::Watches => &self.watches,
-        };
+        }
+    }
+
+    async fn line(&self, world: &World, purpose: Purpose) -> Result<Line, Status> {
         // Callers that come meanwhile wait for the same attempt.
-        let mut slot = slot.lock().await;
+        let mut slot = self.slot(purpose).lock().await;
         if let Some(line) = slot.as_ref().filter(|line| !line.is_closed()) {
             return Ok(line.clone());
         }

@@ -90,10 +90,13 @@ pub(crate) fn cluster(world: &World, settings: Settings) -> Result<(Cluster, Key
     if settings.endpoints.is_empty() {
         return Err(OpenError::NoEndpoint);
     }
-    let tls = settings.tls.as_ref().map(Tls::config).transpose()?;
-    let endpoints =
-        settings.endpoints.iter().map(|text| Endpoint::parse(text, tls.as_ref())).collect::<Result<_, _>>()?;
-    Ok((Cluster::new(world, endpoints, settings.user), Keys::new(&settings.prefix)))
+    let endpoints = |tls: Option<&Tls>| {
+        let tls = tls.map(Tls::config).transpose()?;
+        settings.endpoints.iter().map(|text| Endpoint::parse(text, tls.as_ref())).collect::<Result<Vec<_>, _>>()
+    };
+    let fallback = settings.tls.as_ref().and_then(Tls::fallback).map(Some);
+    let by_identity = [settings.tls.as_ref()].into_iter().chain(fallback).map(endpoints).collect::<Result<_, _>>()?;
+    Ok((Cluster::new(world, by_identity, settings.user), Keys::new(&settings.prefix)))
 }
 
 /// Opens the store. Connects with the first call; until a member can be reached, calls say so.

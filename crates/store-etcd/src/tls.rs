@@ -17,6 +17,7 @@ use crate::OpenError;
 pub struct Tls {
     roots: Arc<RootCertStore>,
     own: Arc<Own>,
+    fallback: Option<Arc<Tls>>,
 }
 
 impl Tls {
@@ -28,7 +29,19 @@ impl Tls {
             roots.add(certificate.map_err(damaged)?).map_err(impossible)?;
         }
         let own = Own(RwLock::new(certified(certificate_pem, key_pem)?));
-        Ok(Tls { roots: Arc::new(roots), own: Arc::new(own) })
+        Ok(Tls { roots: Arc::new(roots), own: Arc::new(own), fallback: None })
+    }
+
+    /// Adds a second identity. A call that etcd denies to one of them is repeated with the other, so a process keeps working while
+    /// its rights pass from one user to another.
+    #[must_use]
+    pub fn with_fallback(self, fallback: Tls) -> Tls {
+        Tls { fallback: Some(Arc::new(fallback)), ..self }
+    }
+
+    /// The second identity.
+    pub(crate) fn fallback(&self) -> Option<&Tls> {
+        self.fallback.as_deref()
     }
 
     /// From the next connection on, shows another certificate. Connections that stand are not touched. `false`: it is the

@@ -1,7 +1,6 @@
 //! Permissions on a cell's keys: etcd's own users, identified by the names in their certificates.
 //!
-//! Every user has an etcd role of the same name. Nothing is ever removed here: permissions that are not needed any more have to
-//! be revoked by hand.
+//! Every user has an etcd role of the same name. Users are never removed, and only [`revoke_writes`] removes permissions.
 
 use futures_util::FutureExt;
 use store::KeyRange;
@@ -36,7 +35,7 @@ pub enum UsersError {
     #[error(transparent)]
     Open(#[from] OpenError),
     /// etcd did not do it; what was done is done again by another attempt.
-    #[error("etcd did not make the users: {0}")]
+    #[error("etcd did not change its users: {0}")]
     Etcd(String),
 }
 
@@ -44,19 +43,68 @@ pub enum UsersError {
 ///
 /// `settings` are those of [`ROOT`], whose certificate must be one that etcd takes before as well.
 pub async fn establish(world: &World, settings: Settings, all: &[Rights]) -> Result<(), UsersError> {
-    let (cluster, keys) = open::cluster(world, settings)?;
+    create(world, settings.clone(), all).await?;
+    let (cluster, _) = open::cluster(world, settings)?;
     user(&cluster, ROOT).await?;
+    let enable = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
+        let mut client = AuthClient::new(call.line.clone());
+        async move { client.auth_enable(call.with(pb::AuthEnableRequest {})?).await.map(drop) }.boxed()
+    };
+    done(cluster.again(&enable).await)
+}
+
+/// Creates users and grants their rights, as [`ROOT`]. May be repeated.
+pub async fn create(world: &World, settings: Settings, all: &[Rights]) -> Result<(), UsersError> {
+    let (cluster, keys) = open::cluster(world, settings)?;
     for rights in all {
         user(&cluster, &rights.user).await?;
         for permission in permissions(&keys, rights) {
             grant(&cluster, &rights.user, permission).await?;
         }
     }
-    let enable = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
-        let mut client = AuthClient::new(call.line.clone());
-        async move { client.auth_enable(call.with(pb::AuthEnableRequest {})?).await.map(drop) }.boxed()
+    Ok(())
+}
+
+/// Revokes all rights of `user` to write the cell's keys, as [`ROOT`]. The user can still read. May be repeated.
+pub async fn revoke_writes(world: &World, settings: Settings, user: &str) -> Result<(), UsersError> {
+    let (cluster, keys) = open::cluster(world, settings)?;
+    let list = |call: Call| -> BoxFuture<'static, Result<Vec<Permission>, Status>> {
+        let (mut client, role) = (AuthClient::new(call.line.clone()), user.to_owned());
+        async move { Ok(client.role_get(call.with(pb::AuthRoleGetRequest { role })?).await?.into_inner().perm) }.boxed()
     };
-    done(cluster.again(&enable).await)
+    let mut writes = match cluster.ask(&list).await {
+        Ok(all) => all,
+        Err(CallError::Refused(why)) if why.contains("role name not found") => return Ok(()),
+        Err(error) => return Err(UsersError::Etcd(error.to_string())),
+    };
+    let (prefix, _) = keys.cell();
+    writes.retain(|permission| permission.perm_type() != Type::Read && permission.key.starts_with(&prefix));
+    // Every commit writes the head, so the first revocation already fences the user.
+    writes.sort_by_key(|permission| permission.key != keys.head());
+    for Permission { key, range_end, .. } in writes {
+        let request = pb::AuthRoleRevokePermissionRequest { role: user.to_owned(), key, range_end };
+        let revoke = |call: Call| -> BoxFuture<'static, Result<(), Status>> {
+            let (mut client, request) = (AuthClient::new(call.line.clone()), request.clone());
+            async move { client.role_revoke_permission(call.with(request)?).await.map(drop) }.boxed()
+        };
+        match cluster.again(&revoke).await {
+            Err(CallError::Refused(why)) if why.contains("not granted") => {}
+            result => done(result)?,
+        }
+    }
+    Ok(())
+}
+
+/// Whether etcd lets the user of `settings` commit. Writes nothing.
+pub async fn may_commit(world: &World, settings: Settings) -> Result<bool, UsersError> {
+    let (cluster, keys) = open::cluster(world, settings)?;
+    // etcd checks the rights for both branches. Without a comparison it never takes the second.
+    let failure = vec![crate::wire::put(keys.head(), bytes::Bytes::new())];
+    match cluster.read(pb::TxnRequest { failure, ..pb::TxnRequest::default() }).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_denial() => Ok(false),
+        Err(error) => Err(UsersError::Etcd(error.to_string())),
+    }
 }
 
 /// A user with a role of its own name.

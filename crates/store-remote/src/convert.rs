@@ -193,6 +193,8 @@ fn invalid_to_wire(error: TxnError) -> wire::Invalid {
         TxnError::KeyTwice { key } => (Reason::KeyTwice, Some(key), 0),
         TxnError::WrongKind { key } => (Reason::WrongKind, Some(key), 0),
         TxnError::Repeatable => (Reason::Repeatable, None, 0),
+        // Each process checks the format of its own commits, so an engine never answers this.
+        TxnError::NeedsFormat { key, .. } => (Reason::BadKey, Some(key), 0),
     };
     wire::Invalid { reason: reason.into(), key: key.map_or_else(Default::default, |key| key.to_bytes()), number }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures_util::stream::{self, Stream};
 use proto::store::v1 as wire;
 use proto::store::v1::store_service_server::{StoreService, StoreServiceServer};
+use release::Format;
 use store::port::Snapshot;
 use store::{Batch, Entry, Key, ReadError, Revision, Store, Watch, WatchError};
 use tonic::{Request, Response, Status};
@@ -79,9 +80,15 @@ impl StoreService for Service {
     }
 
     async fn commit(&self, request: Request<wire::CommitRequest>) -> Result<Response<wire::CommitResponse>, Status> {
+        let peer_format = rpc::format_of(&request);
         let request = request.into_inner();
         let place = convert::place_from_wire(request.place.as_ref());
-        let txn = convert::txn_from_wire(request).map_err(nonsense)?;
+        let mut txn = convert::txn_from_wire(request).map_err(nonsense)?;
+        if peer_format < Format::CURRENT {
+            // The previous release does not make the format level a precondition of its commits.
+            let guard = store_format::mark::precondition(&*self.store, peer_format).await;
+            txn.require(guard.map_err(rpc::Error::not_now)?.0);
+        }
         Ok(Response::new(match self.gate.admit(place) {
             Ok(()) => convert::outcome_to_wire(self.store.commit(txn).await),
             Err(kept) => convert::kept_to_wire(kept),

@@ -75,6 +75,10 @@ pub struct Table {
     pub written_by: WrittenBy,
     /// The events that its changes are: what stands before the word, and the words.
     pub events: Option<(&'static str, [&'static str; 3])>,
+    /// The newest version of its records that this release reads.
+    pub version: u8,
+    /// Package and name of the protobuf message of its records; `None`: its values are not records.
+    pub message: Option<(&'static str, &'static str)>,
     /// Why a stored record cannot be read, if it cannot.
     pub damage: fn(&Entry) -> Option<String>,
     /// The names of what its events say of a record.
@@ -93,6 +97,8 @@ impl Table {
             name,
             written_by,
             events: None,
+            version: 0,
+            message: None,
             damage: |_| None,
             members: Vec::new,
             data: |_| Vec::new(),
@@ -110,6 +116,8 @@ impl Table {
                 Some(Events { kind, words, .. }) => Some((kind, words)),
                 None => None,
             },
+            version: R::VERSION,
+            message: Some((<R::Stored as prost::Name>::PACKAGE, <R::Stored as prost::Name>::NAME)),
             damage: |entry| R::decode_entry(entry).err().map(|error| error.to_string()),
             members: || facts::<R>().iter().map(|(name, _)| *name).collect(),
             data: |bytes| match R::decode(bytes) {

@@ -19,6 +19,10 @@ impl Key {
     /// only: ranges, watches and snapshots do not contain it, and no transaction may name it.
     pub const HEAD: Key = Key(Bytes::from_static(b"head"));
 
+    /// The record with the state and the format level of the store. Every commit of a cell has a precondition on it, which does
+    /// not count against the [`LIMITS`].
+    pub const MARK: Key = Key(Bytes::from_static(b"cell/mark"));
+
     /// The key with exactly these bytes, for constants.
     pub const fn from_static(bytes: &'static [u8]) -> Key {
         Key(Bytes::from_static(bytes))
@@ -328,6 +332,9 @@ pub enum CommitError {
 /// Fault text for tenants if the store cannot be read. The exact reason describes the inside of the cell, and is for its log.
 pub const UNREADABLE: &str = "The cell cannot read its store now, so it cannot answer. Running servers are not \
                               affected. Try again in a moment.";
+/// Fault text for tenants if a record that the request needs cannot be decoded.
+const UNREADABLE_RECORD: &str = "A record that this request needs is damaged or was written by a newer release. Nothing was \
+                                 changed. Ask the operator to check `mainstay status`.";
 /// Fault text for tenants if the store cannot be written. Nothing has happened.
 pub const UNWRITABLE: &str = "The cell cannot write to its store now, so nothing can be changed. Running servers are not \
                               affected. Try again in a moment.";
@@ -343,6 +350,21 @@ pub const UNDECIDED: &str = "The store of the cell does not answer, so it is not
 pub struct ReadError {
     /// Why.
     pub reason: String,
+}
+
+impl ReadError {
+    /// The beginning of the reason if one record is at fault, and not the store.
+    const OF_RECORD: &str = "this process cannot read the record";
+
+    /// The read needs the record at `key`, which this process cannot decode.
+    pub(crate) fn of_record(key: &Key, cause: &str) -> ReadError {
+        ReadError { reason: format!("{} {key}: {cause}", ReadError::OF_RECORD) }
+    }
+
+    /// Fault text for tenants. The exact reason describes the inside of the cell, and is for its log.
+    pub fn for_tenants(&self) -> &'static str {
+        if self.reason.starts_with(ReadError::OF_RECORD) { UNREADABLE_RECORD } else { UNREADABLE }
+    }
 }
 
 /// A watch ended.

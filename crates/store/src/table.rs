@@ -48,7 +48,7 @@ pub trait Record: Listed + Sized + 'static {
     /// The newest version that is read.
     const VERSION: u8 = 1;
     /// The protobuf message of the newest version.
-    type Stored: Message + Default;
+    type Stored: Message + prost::Name + Default;
 
     /// What stands behind the prefix in the key.
     fn id(&self) -> String;

@@ -21,6 +21,7 @@ mod pages;
 mod postings;
 mod relay;
 mod state;
+mod unreadable;
 mod walk;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -38,6 +39,7 @@ use crate::ride::{Witness, Witnessed};
 pub use decide::{Decided, PATIENCE, Undecided, Writer};
 pub(crate) use relay::{Relay, watch};
 pub use state::{Derived, Index, Joined, Reader, State};
+pub use unreadable::TableOf;
 pub use walk::{Source, merged};
 
 /// How long a read waits for the view to catch up before it fails.
@@ -147,6 +149,8 @@ impl View {
     ///
     /// Before the view is loaded, `read` may run several times on states that lack what it asks for; those results are dropped.
     /// A read of too much waits some seconds for the load, and then fails with that reason.
+    ///
+    /// It also fails if `read` has met a record that this process cannot decode, unless it calls [`Reader::skip_unreadable`].
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
         let head = self.head().await?;
         if !planted::is(Bug::ReadsDoNotWait) {
@@ -157,14 +161,19 @@ impl View {
         Ok(found)
     }
 
-    /// As [`View::read`]. If the store does not answer within a second, it runs on the state that the view has, and returns how
+    /// [`View::read`] with [`Reader::skip_unreadable`].
+    pub async fn read_skipping_unreadable<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
+        self.read(skipping_unreadable(read)).await
+    }
+
+    /// As [`View::read_skipping_unreadable`]. If the store does not answer within a second, it runs on the state that the view has, and returns how
     /// old that may be. For code that must continue without the store, and can report old data as such. (Before it is loaded, a
     /// view has the state before the first commit.)
     pub async fn read_or_peek<T>(&self, read: impl Fn(&Reader<'_>) -> T + Sync) -> (T, Option<Stale>) {
         let newest = async {
             let head = self.head().await?;
             self.reach(head).await?;
-            self.look(&read).await
+            self.look(&skipping_unreadable(&read)).await
         };
         let reason = match self.world.timeout(ANY_STATE_WAIT_MAX, newest).await {
             Ok(Ok(found)) => {
@@ -263,6 +272,13 @@ impl View {
         self.confirm();
         self.relay.tell(batches);
         self.advanced.notify_waiters();
+    }
+}
+
+fn skipping_unreadable<T>(read: impl Fn(&Reader<'_>) -> T) -> impl Fn(&Reader<'_>) -> T {
+    move |reader| {
+        reader.skip_unreadable();
+        read(reader)
     }
 }
 

@@ -74,6 +74,6 @@ impl From<Undecided> for VolumeError {
 impl From<ReadError> for VolumeError {
     fn from(error: ReadError) -> VolumeError {
         tracing::warn!(%error, "a request could not read the store");
-        VolumeError::Busy(store::UNREADABLE.into())
+        VolumeError::Busy(error.for_tenants().into())
     }
 }

@@ -46,6 +46,8 @@ pub struct Control {
     pub servers: Servers,
     /// The image service.
     pub images: Arc<Images>,
+    /// The processes that it knows.
+    pub directory: Arc<Directory>,
     /// The spans of the process.
     pub ring: Arc<Ring>,
 }
@@ -147,6 +149,7 @@ impl This {
         }
         let on_its_way = cell.outside_process;
         let store: Arc<dyn Store> = Arc::new(Unsure::new(store, &cell.doubts, &cell.exec, on_its_way));
+        let store: Arc<dyn Store> = Arc::new(store_format::Guard::new(store, records::required_format));
         let view = View::open(world, Arc::clone(&store), indexes()).await.map_err(|error| error.to_string())?;
         if self.plays(Role::Scheduler) {
             let scheduler = Scheduler::start(scheduler::Context {
@@ -198,13 +201,23 @@ impl This {
             let metadata = servers::guest::documents_of;
             nodes::push::start(&view, ring, peers, &attendance, &settings, metadata, others);
             servers::accept::reservations::keep(world, &view, &own_name, &owners(directory));
+            upgrade::follow(world, &view, directory);
             cell.attended(*who, *process, attendance);
         }
         if let Some(images) = images {
             let scheduler =
                 servers::accept::Scheduler { peers: Arc::clone(peers), target: Target::any(Role::Scheduler) };
             let servers = Servers::new(&view, &owners(directory)).scheduled_by(scheduler);
-            cell.arrived(*who, Control { process: *process, servers, images, ring: Arc::clone(ring) });
+            cell.arrived(
+                *who,
+                Control {
+                    process: *process,
+                    servers,
+                    images,
+                    directory: Arc::clone(directory),
+                    ring: Arc::clone(ring),
+                },
+            );
         }
         member.serving();
         Ok(())

@@ -1,4 +1,5 @@
-//! The operator of the cell: now and then lets the project have more servers, or fewer than it has, and changes what a node can do.
+//! The operator of the cell: now and then lets the project have more servers, or fewer than it has, changes what a node can do, and
+//! finishes the upgrade: a simulated cell starts in the previous format.
 //!
 //! Clients create meanwhile, so that a limit changes under requests that have read the old one. A value is never one that
 //! may hold already: so a change that is accepted has written, and what was asked before it and never answered cannot
@@ -33,7 +34,26 @@ pub(super) async fn run(storm: Arc<Storm>) {
         if rng.chance(1, 3) {
             offer(&storm, &mut rng);
         }
+        if rng.chance(1, 8) {
+            finish_upgrade(&storm).await;
+        }
     }
+}
+
+/// Raises the format level under the commits of all other processes. A process that is down may block it.
+async fn finish_upgrade(storm: &Storm) {
+    let answer = storm.cell.ask(|control| {
+        Box::pin(
+            async move { upgrade::finish(control.ring.world(), control.servers.view(), &control.directory, &[]).await },
+        )
+    });
+    let outcome = match answer.await {
+        Answer::Told(Ok(())) => "finished".to_owned(),
+        Answer::Told(Err(error @ upgrade::FinishError::Unreadable(_))) => return storm.complain(error.to_string()),
+        Answer::Told(Err(error)) => error.to_string(),
+        Answer::Down | Answer::Broken => "no answer".to_owned(),
+    };
+    storm.cell.exec.note("operator", "upgrade", &outcome);
 }
 
 /// A node can do more than before, or less.

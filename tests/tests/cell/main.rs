@@ -25,4 +25,6 @@ mod reservations;
 mod restore;
 mod server_groups;
 mod take_over;
+mod unreadable;
+mod upgrade;
 mod volumes;

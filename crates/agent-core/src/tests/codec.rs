@@ -177,6 +177,7 @@ fn every_entry_survives_its_bytes() {
     ];
     let mut entries = vec![
         Entry::Boot("b".into()),
+        Entry::Format(release::Format::CURRENT),
         Entry::Counters { floor: 4, run, generation: crate::Generation(2) },
         Entry::Network(full_network()),
         Entry::Port(full_port()),

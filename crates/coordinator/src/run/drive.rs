@@ -8,7 +8,7 @@ use futures_util::future::{Either, select};
 use permits::Permit;
 use planted::Bug;
 use store::{CommitError, Key, Record, Revision, Txn};
-use store_copy::Mark;
+use store_format::Mark;
 use telemetry::Cx;
 use tokio::sync::Notify;
 use world::Mono;
@@ -111,7 +111,7 @@ async fn load<'a>(coordinator: &'a Arc<Coordinator>, id: WorkId, changed: &'a No
         return None;
     };
     let journal = loop {
-        match coordinator.view.read(|reader| read_journal(reader, id)).await {
+        match coordinator.view.read_skipping_unreadable(|reader| read_journal(reader, id)).await {
             Ok(Some(found)) => break found,
             Ok(None) => return None,
             Err(_) => coordinator.ring.world().sleep(super::RETRY_PAUSE).await,

@@ -63,7 +63,7 @@ impl Coordinator {
     async fn look_through(&self) {
         let forsaken = |owner: &str| self.take_over.lock().forsaken(owner);
         let seen = loop {
-            let read = self.view.read(|reader| {
+            let read = self.view.read_skipping_unreadable(|reader| {
                 let works = reader.all::<Work>().filter_map(Result::ok).filter(|(work, _)| forsaken(&work.owner));
                 let found =
                     works.map(|(work, revision)| Found { mark: mark(reader, work.id, revision), work, revision });
@@ -134,7 +134,7 @@ impl Coordinator {
     /// Takes an operation over, if it is still in the state that was seen.
     async fn take(&self, seen: &Seen) -> Tried {
         let id = seen.work;
-        let read = self.view.read(|reader| {
+        let read = self.view.read_skipping_unreadable(|reader| {
             let found = reader.get::<Work>(&id).ok().flatten();
             found.map(|(work, revision)| Found { mark: mark(reader, id, revision), work, revision })
         });

@@ -6,6 +6,7 @@ mod maintenance;
 mod placements;
 mod reach;
 mod reservations;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -27,11 +28,12 @@ pub use maintenance::{Emptying, Maintenance};
 pub use placements::{Replay, Sched, SchedCommand, WhatIf, Why, WhyNot};
 pub use reach::Explain;
 pub use reservations::Reservations;
+pub use upgrade::{Upgrade, UpgradeCommand};
 
 /// A private cloud in one binary.
 #[derive(Debug, Parser)]
 // The last one counts: units give options, and their operators may give them again.
-#[command(version, about, max_term_width = 100, args_override_self = true)]
+#[command(version = crate::process::RELEASE, about, max_term_width = 100, args_override_self = true)]
 pub struct Args {
     /// The file with the unlock key, which decrypts the cell's keys [default: the systemd credential mainstay-unlock, or
     /// unlock.key in the home].
@@ -68,6 +70,8 @@ pub enum Command {
     Work(Work),
     /// List, drain and fence nodes, and remove hosts from the cell.
     Node(Nodes),
+    /// Show the progress of an upgrade, and finish it.
+    Upgrade(Upgrade),
     /// Reserve capacity for future servers.
     Reservation(Reservations),
     /// Explain where a server or a volume is, and why.

@@ -160,7 +160,7 @@ fn status_json(status: &wire::GetStatusResponse) -> Value {
         "cell": status.cell, "release": status.release, "revision": status.revision, "works": status.works,
         "works_failing": status.works_failing, "servers": status.servers, "nodes": status.nodes,
         "nodes_up": status.nodes_up, "config": status.config, "generation": status.generation,
-        "as_of_us": status.as_of_us, "troubles": status.troubles,
+        "format": release::Format::new(status.format).number(), "as_of_us": status.as_of_us, "troubles": status.troubles,
         "processes": status.processes.iter().map(process).collect::<Vec<_>>(),
     })
 }

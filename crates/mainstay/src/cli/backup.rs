@@ -123,9 +123,9 @@ impl Held {
 
     /// What it is and what it holds, for people.
     pub fn text(&self) -> String {
-        let Header { cell, revision, at, release } = &self.header;
+        let Header { cell, revision, at, release, cell_format } = &self.header;
         format!(
-            "a backup of the cell {cell}, generation {}, revision {revision}, made at {} by release {release}\n{} entries, \
+            "a backup of the cell {cell}, generation {}, revision {revision}, made at {} by release {release} in format {cell_format}\n{} entries, \
              {} servers, {} operations in progress\n",
             revision.generation(),
             api::time::iso_micro(*at),

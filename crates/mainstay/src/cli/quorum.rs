@@ -12,7 +12,7 @@ use world::os::OsHost;
 use super::args::QuorumCommand;
 use super::service_certs;
 use crate::home::{Home, StoredAt, make_dir, write_private};
-use crate::process::etcd_store;
+use crate::process::etcd_users;
 
 /// `mainstay quorum`.
 pub fn run(question: &QuorumCommand) -> anyhow::Result<()> {
@@ -27,9 +27,7 @@ pub fn run(question: &QuorumCommand) -> anyhow::Result<()> {
             member(&world, &home, hosts, to)
         }
         QuorumCommand::Etcdctl { args, .. } => etcdctl(&world, &home, args),
-        QuorumCommand::Users { store, .. } => {
-            runtime.block_on(etcd_store::establish_users(&world, &home, store.as_ref()))
-        }
+        QuorumCommand::Users { store, .. } => runtime.block_on(etcd_users::establish(&world, &home, store.as_ref())),
     }
 }
 

@@ -12,8 +12,9 @@ use async_trait::async_trait;
 use coordinator::Carried;
 use store::port::Snapshot;
 use store::{Generation, ReadError};
+use store_copy::Source;
 use store_copy::copy::Ends;
-use store_copy::{Mark, Source, State};
+use store_format::{Mark, State};
 use world::World;
 use world::os::OsHost;
 
@@ -78,7 +79,13 @@ async fn fill(world: &World, home: &Home, from: &Path, held: &Held, generation: 
     let (target, generation) = place.open_to_fill(world, home, generation).await?;
     let at = world.wall();
     let from = Backup(fs::canonicalize(from)?);
-    let arriving = Mark { state: State::Arriving, place: from.0.display().to_string(), generation, at };
+    let arriving = Mark {
+        state: State::Arriving,
+        place: from.0.display().to_string(),
+        generation,
+        at,
+        format: held.header.cell_format,
+    };
     let filled = store_copy::fill(&from, &*target.store, &arriving, &carry(Carried::Restored)).await;
     let filled = filled.with_context(|| format!("the restore of revision {} has not ended", held.header.revision));
     target.close().await;
@@ -200,7 +207,13 @@ mod tests {
         home.move_store(StoredAt::Embedded).unwrap();
 
         let (revision, at) = (Revision::from_u64(1), world.wall());
-        let (mut writer, begin) = Writer::begin(&Header { cell: home.cell.name, revision, at, release: "1".into() });
+        let (mut writer, begin) = Writer::begin(&Header {
+            cell: home.cell.name,
+            revision,
+            at,
+            release: "1".into(),
+            cell_format: release::Format::CURRENT,
+        });
         let entry = Entry { value: Value::Record("text".into()), created: revision, modified: revision };
         let file = [&begin[..], &writer.page(&[(Key::from("a"), entry)]), &writer.end()].concat();
         let from = dir.path().join("backup");

@@ -10,7 +10,7 @@ use coordinator::Carried;
 use pki::Role;
 use store::engine::Engine;
 use store::{Entry, Generation, Key, KeyRange, Store};
-use store_copy::{Mark, State};
+use store_format::{Mark, State};
 use world::World;
 
 use crate::home::{Home, StoredAt, make_dir};

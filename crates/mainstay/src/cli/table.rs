@@ -81,9 +81,10 @@ pub(super) fn as_of(as_of_us: u64, now: Wall) -> String {
 /// The cell's state.
 pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colours) -> String {
     let mut out = format!(
-        "cell {}  release {}  generation {}  revision {}  configuration {}\nservers {}  nodes {} of {} up  operations in progress {} ({} failing)\n\n",
+        "cell {}  release {}  format {}  generation {}  revision {}  configuration {}\nservers {}  nodes {} of {} up  operations in progress {} ({} failing)\n\n",
         status.cell,
         status.release,
+        release::Format::new(status.format),
         status.generation,
         status.revision,
         status.config,

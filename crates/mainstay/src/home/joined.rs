@@ -10,10 +10,11 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail};
 use pki::{CertificateRequest, Issued, LEAF_VALID, Role};
+use release::Format;
 use serde::{Deserialize, Serialize};
 use world::World;
 
-use super::{Bootstrap, Cell, Home, make_dir, write_private};
+use super::{Bootstrap, Cell, EtcdUser, Home, make_dir, write_private};
 
 /// As whom a home has joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +88,8 @@ impl Home {
         let home = Home { dir, cell };
         write_private(&home.path("pki/authority.crt"), authority.as_bytes())?;
         write_private(&home.path(format!("pki/{}-{}.crt", joined.role, joined.name)), certificate.as_bytes())?;
-        write_private(&home.path("bootstrap.json"), serde_json::to_string_pretty(&Bootstrap { liveness })?.as_bytes())?;
+        let bootstrap = Bootstrap { liveness, minimum_format: None };
+        write_private(&home.path("bootstrap.json"), serde_json::to_string_pretty(&bootstrap)?.as_bytes())?;
         if let Some(keys) = keys {
             home.write_sealed(world, super::unlock::AUTHORITY, &keys.authority)?;
             if !keys.quorum.is_empty() {
@@ -98,10 +100,10 @@ impl Home {
         if !quorum.authority.is_empty() {
             write_private(&home.path("pki/quorum.crt"), quorum.authority.as_bytes())?;
         }
-        home.keep_quorum_certificate(
-            joined.role.parse().map_err(|error: String| anyhow!(error))?,
-            &quorum.certificate,
-        )?;
+        let role = joined.role.parse().map_err(|error: String| anyhow!(error))?;
+        home.keep_quorum_certificate(EtcdUser { role, format: Format::PREVIOUS }, &quorum.certificate)?;
+        // One from an earlier join may have expired. The process requests it when it starts.
+        let _absent_or_removed = fs::remove_file(home.quorum_client_file(EtcdUser { role, format: Format::CURRENT }));
         home.save()?;
         Ok(home)
     }
@@ -174,12 +176,13 @@ impl Home {
     }
 
     /// The request for a new certificate of the member `role`/`name`, if its certificate is due, or begins later: then it was
-    /// issued by a clock that was ahead.
+    /// issued by a clock that was ahead. It is also due if the member lacks the certificate for this release's etcd user.
     pub fn due(&self, world: &World, role: Role, name: &str) -> anyhow::Result<Option<String>> {
         let issued = self.member(role, name)?;
         // One whose files do not fit together is as good as none.
         let now = world.wall();
         let due = issued.validity().map_or(true, |validity| now < validity.start || validity.renew <= now);
+        let due = due || self.lacks_quorum_client(EtcdUser { role, format: Format::CURRENT });
         Ok(if due { Some(CertificateRequest::write(&issued.key_pem)?) } else { None })
     }
 
@@ -195,7 +198,7 @@ impl Home {
         world: &World,
         (role, name): (Role, &str),
         certificate_pem: String,
-        for_quorum: &str,
+        for_quorum: [(Format, &str); 2],
     ) -> anyhow::Result<Issued> {
         let fresh = Issued { certificate_pem, ..self.member(role, name)? };
         let validity = fresh.validity().context("the new certificate is on another key")?;
@@ -203,25 +206,37 @@ impl Home {
         if now < validity.start || validity.end <= now {
             bail!("the new certificate is not valid now: this machine's clock is wrong, or that of who has issued it");
         }
-        self.keep_quorum_certificate(role, for_quorum)?;
+        for (format, certificate) in for_quorum {
+            self.keep_quorum_certificate(EtcdUser { role, format }, certificate)?;
+        }
         write_private(&self.path(format!("pki/{role}-{name}.crt")), fresh.certificate_pem.as_bytes())?;
         Ok(fresh)
     }
 
-    /// Keeps what a process of `role` shows to etcd, if it was given something.
-    fn keep_quorum_certificate(&self, role: Role, certificate: &str) -> anyhow::Result<()> {
+    fn quorum_client_file(&self, user: EtcdUser) -> std::path::PathBuf {
+        self.path(format!("pki/quorum-{user}.crt"))
+    }
+
+    /// Whether this member uses etcd with certificates from the control hosts, and has not received the one of `user` yet.
+    pub fn lacks_quorum_client(&self, user: EtcdUser) -> bool {
+        let has = |user| self.quorum_client_file(user).exists();
+        !self.holds_authority() && has(EtcdUser { format: Format::PREVIOUS, ..user }) && !has(user)
+    }
+
+    /// Stores the certificate of an etcd user, unless it is empty.
+    fn keep_quorum_certificate(&self, user: EtcdUser, certificate: &str) -> anyhow::Result<()> {
         if certificate.is_empty() {
             return Ok(());
         }
-        write_private(&self.path(format!("pki/quorum-{role}.crt")), certificate.as_bytes())
+        write_private(&self.quorum_client_file(user), certificate.as_bytes())
     }
 
-    /// What the member of this home was given to show to etcd as `role`; `None`: it makes its own.
-    pub(super) fn given_quorum_client(&self, role: Role) -> anyhow::Result<Option<Issued>> {
+    /// What the member of this home was given to show to etcd as `user`; `None`: it makes its own.
+    pub(super) fn given_quorum_client(&self, user: EtcdUser) -> anyhow::Result<Option<Issued>> {
         let Some(joined) = self.cell.joined.as_ref().filter(|_| !self.holds_authority()) else { return Ok(None) };
         let own = self.member(joined.role.parse().map_err(|error: String| anyhow!(error))?, &joined.name)?;
-        let certificate_pem = self.read_pki(&format!("quorum-{role}.crt")).with_context(|| {
-            format!("{joined} has nothing to show to etcd as {role}: only what it has joined as may use the store")
+        let certificate_pem = self.read_pki(&format!("quorum-{user}.crt")).with_context(|| {
+            format!("{joined} has nothing to show to etcd as {user}: only what it has joined as may use the store")
         })?;
         Ok(Some(Issued { certificate_pem, ..own }))
     }

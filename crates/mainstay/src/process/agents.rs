@@ -27,7 +27,7 @@ use world::{DiskError, World};
 use super::logs::Logs;
 use super::membership::{self, Joining, Membership};
 use super::options::{Acceleration, Part, Processors, TelemetryOptions};
-use super::{RELEASE, join, metrics, offers_file, otlp, renew, shared_machine};
+use super::{RELEASE, format, join, metrics, offers_file, otlp, renew, shared_machine};
 use crate::home::{DriverKind, Home};
 
 /// How long to wait for an agent process of the same nodes to end.
@@ -144,6 +144,8 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<Running> {
     let node = if names.len() == 1 { names.first().cloned() } else { None };
     let settings = Settings::new(Place { zone: None, roles: [Role::Agent].into(), node });
     plan.logs.follow(world, &settings);
+    format::record_in_log(world, &settings, &journal);
+    metrics::describe_release(&metrics, &settings);
     let bootstrap = membership::bootstrap(home, &plan.bootstrap)?;
     let process = Process { world, plan, boot, journal, ring, metrics, health, settings, bootstrap };
     let (mut members, mut nodes) = (Vec::new(), Vec::new());
@@ -260,6 +262,7 @@ async fn start_node(
     membership::bound_calls(world, settings, &server);
     membership::stamp(&server, settings);
     membership::tell_load(world, &membership, &server);
+    format::follow_log(world, journal, &server, &membership);
     listener.serve(world, server, &credentials)?;
     membership.serving([]);
     Ok((membership, node))

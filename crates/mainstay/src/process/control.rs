@@ -6,6 +6,7 @@ mod public;
 mod publish;
 mod seed;
 mod storage;
+mod unreadable;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -73,6 +74,10 @@ impl Plan {
         // On etcd, every process uses the store by itself, and nobody holds it for others.
         let played = role != Role::Store || self.home.cell.store.is_embedded();
         played && (self.roles.contains(&role) || self.roles.contains(&Role::Control))
+    }
+
+    fn uses_store(&self) -> bool {
+        ON_THE_STORE.iter().any(|role| self.has(*role))
     }
 
     /// The role in its certificate.
@@ -181,7 +186,7 @@ impl Process {
 /// Starts everything that `plan` says. The roles of one process call each other without a socket.
 pub async fn start(world: &World, plan: Plan) -> anyhow::Result<Running> {
     let base = Base::start(world, plan).await?;
-    if ON_THE_STORE.iter().any(|role| base.plan.has(*role)) {
+    if base.plan.uses_store() {
         return start_on_the_store(base).await;
     }
     if base.plan.join_listen.is_some() {
@@ -201,7 +206,12 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
     let world = &base.world;
     let storage::Opened { store, engine, etcd, publishes } = storage::open(&base).await?;
     store_check::admit(&base.plan.home, &*store).await?;
-    let view = View::opening(world, Arc::clone(&store), records::indexes());
+    // Of several processes on an empty store, each that writes anything writes the mark first.
+    if engine.is_some() || (etcd.is_some() && (base.plan.has(Role::Api) || base.plan.has(Role::Coordinator))) {
+        store_check::mark_if_new(world, &*store).await?;
+    }
+    let guarded = store_format::Guard::new(Arc::clone(&store), records::required_format);
+    let view = View::opening(world, Arc::new(guarded), records::indexes());
     let bus = publish::start(&base, &view)?;
     metrics::count_view(&base.metrics, &view);
     let shown = Arc::clone(&view);
@@ -221,7 +231,8 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
     let public = if plan.has(Role::Api) { Some(Public::start(&process, Arc::clone(&stop)).await?) } else { None };
     view.complete().await;
     let followed = Arc::clone(view);
-    world.spawn("mark of the store", async move { storeless(&store_copy::mark::left(&followed).await) });
+    world.spawn("mark of the store", async move { storeless(&store_format::mark::left(&followed).await) });
+    unreadable::report(view, health, &process.base.metrics);
     if publishes {
         hand_out(world, view, process.base.instance.as_ref(), membership);
     }
@@ -261,6 +272,7 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
         routes = routes.add_service(operator::reservations::service(process.servers()));
         let (directory, programs) = (&process.base.membership.directory, fence_programs(&process));
         routes = routes.add_service(operator::maintenance::service(process.servers(), directory, programs));
+        routes = routes.add_service(upgrade::service(world, view, directory));
     }
 
     server.started(routes.prepare());
@@ -275,6 +287,7 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
             nameless();
         });
         operator.set_coordinator(coordinator);
+        upgrade::follow(world, view, &membership.directory);
     }
     let (api, api_ended) = match public {
         Some(public) => {
@@ -340,8 +353,8 @@ fn nameless() {
     std::process::exit(70);
 }
 
-/// The cell goes on elsewhere: nothing that is done on this store counts any more.
-fn storeless(why: &store_copy::NotACell) {
+/// The cell goes on elsewhere, or in a newer format: nothing that is done on this store counts any more.
+fn storeless(why: &store_format::NotACell) {
     eprintln!("mainstay: {why}. This process should have been stopped before, and stops now");
     std::process::exit(70);
 }

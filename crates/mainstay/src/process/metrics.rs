@@ -52,6 +52,14 @@ pub async fn serve(world: &World, metrics: &Metrics, listen: SocketAddr) -> anyh
     Ok(address)
 }
 
+/// Adds the release of this process and the format level of the cell.
+pub fn describe_release(metrics: &Metrics, settings: &Arc<config::Settings>) {
+    let labels = vec![release::VERSION.to_owned(), super::COMMIT.to_owned(), release::Format::CURRENT.to_string()];
+    metrics.read(&table::BUILD_INFO, move || vec![(labels.clone(), 1.0)]);
+    let settings = Arc::clone(settings);
+    metrics.read(&table::FORMAT_LEVEL, move || vec![(Vec::new(), f64::from(settings.format().number()))]);
+}
+
 /// One request a connection: whatever is asked, the answer is all metrics.
 async fn answer(mut socket: TcpStream, metrics: &Metrics) -> std::io::Result<()> {
     let mut head = [0; 4096];

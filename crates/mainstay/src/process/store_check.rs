@@ -1,14 +1,16 @@
 //! What must be true of a store before a cell runs on it.
 
 use anyhow::{Context, bail};
-use store::{Revision, Store};
+use store::{CommitError, Record, Revision, Store, Txn};
+use store_format::Mark;
+use world::World;
 
 use crate::home::Home;
 
 /// Whether a cell may run on `store`. An empty one begins a new cell, but not where this home has seen one: that was lost.
 pub async fn admit(home: &Home, store: &dyn Store) -> anyhow::Result<()> {
     let may_have_moved = home.cell.joined.is_some() && home.cell.store.is_embedded();
-    store_copy::mark::check(store).await.context(if may_have_moved {
+    store_format::mark::check(store).await.context(if may_have_moved {
         "this host cannot use the store of the cell; if that has moved to etcd since this host joined, make a token and run \
          mainstay join here again"
     } else {
@@ -22,6 +24,24 @@ pub async fn admit(home: &Home, store: &dyn Store) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// Starts a new cell at the newest format level. Changes nothing unless `store` is empty.
+pub async fn mark_if_new(world: &World, store: &dyn Store) -> anyhow::Result<()> {
+    let deadline = world.now() + store::PATIENCE;
+    loop {
+        let head = store.head().await?;
+        if head > Revision::first_of(head.generation()) {
+            return Ok(());
+        }
+        let mut txn = Txn::new();
+        txn.create(Mark::KEY, Mark::of_new_cell(head.generation(), world.wall()).encode());
+        match store.commit(txn).await {
+            Ok(_) | Err(CommitError::Conflict { .. }) => return Ok(()),
+            Err(CommitError::Unknown { .. }) if world.now() < deadline => {}
+            Err(error) => return Err(error).context("cannot create the cell in its store"),
+        }
+    }
 }
 
 /// Notes in `home` the generation of what `store` holds, so that a later restore there is of a later one, and that it has

@@ -111,6 +111,6 @@ impl From<Undecided> for AcceptError {
 impl From<ReadError> for AcceptError {
     fn from(error: ReadError) -> AcceptError {
         tracing::warn!(%error, "a request could not read the store");
-        AcceptError::Busy(store::UNREADABLE.into())
+        AcceptError::Busy(error.for_tenants().into())
     }
 }

@@ -63,3 +63,39 @@ async fn a_generation_is_raised_and_never_lowered() {
     assert_eq!(store.commit(txn).await.unwrap().generation().as_u64(), 5);
     assert_eq!(store.range(&KeyRange::all(), 9).await.unwrap().entries.len(), 1, "it is none of the cell's entries");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revocation_fences_old_writers_but_not_new_ones() {
+    let (etcd, world) = (start(1), world());
+    let tls = |user: &str| {
+        let issued = etcd.certificate_named(&world, user);
+        Tls::new(etcd.authority_pem(), &issued.certificate_pem, &issued.key_pem).unwrap()
+    };
+    let with = |tls: Tls| Settings { tls: Some(tls), ..settings(&etcd, "revoked") };
+    let rights = |user: &str| [Rights { user: user.into(), writes: vec![KeyRange::all()] }];
+    let create = |key: &str| {
+        let mut txn = Txn::new();
+        txn.create(Key::from(key), "x");
+        txn
+    };
+    users::establish(&world, with(tls(ROOT)), &rights("old")).await.unwrap();
+    let old = open(&world, with(tls("old"))).unwrap();
+    let new = open(&world, with(tls("new").with_fallback(tls("old")))).unwrap();
+    let before = old.commit(create("a")).await.unwrap();
+    let watcher = open(&world, with(tls("new").with_fallback(tls("old")))).unwrap();
+    let mut watch = watcher.watch(&KeyRange::all(), before).await.unwrap();
+    new.commit(create("b")).await.unwrap();
+    assert_eq!(watch.next().await.unwrap()[0].events[0].key, Key::from("b"), "a watch falls back too");
+    let head = new.head().await.unwrap();
+    assert!(users::may_commit(&world, with(tls("old"))).await.unwrap());
+    assert_eq!(new.head().await.unwrap(), head, "the check writes nothing");
+
+    users::create(&world, with(tls(ROOT)), &rights("new")).await.unwrap();
+    for user in ["old", "old", "unknown"] {
+        users::revoke_writes(&world, with(tls(ROOT)), user).await.unwrap();
+    }
+    assert!(!users::may_commit(&world, with(tls("old"))).await.unwrap());
+    assert!(matches!(old.commit(create("c")).await, Err(CommitError::NotNow { .. })));
+    new.commit(create("d")).await.unwrap();
+    assert_eq!(old.range(&KeyRange::all(), 9).await.unwrap().entries.len(), 3, "the old user still reads");
+}

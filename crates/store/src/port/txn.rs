@@ -17,7 +17,7 @@ pub struct Limits {
     pub key_bytes: usize,
 }
 
-/// The limits. They leave room for `head` and the bookkeeping within etcd's 128 operations.
+/// The limits. They leave room for `head`, the precondition on [`Key::MARK`] and the bookkeeping within etcd's 128 operations.
 pub const LIMITS: Limits = Limits { operations: 100, bytes: 512 * 1024, value_bytes: 256 * 1024, key_bytes: 512 };
 
 /// The highest value of a counter: every engine can store it.
@@ -129,6 +129,14 @@ pub enum TxnError {
     /// No precondition becomes false by the transaction's own success, so an unknown outcome could not be resolved.
     #[error("no precondition becomes false when the transaction succeeds, so it cannot be repeated safely")]
     Repeatable,
+    /// A record uses a feature that the previous release cannot read, and the upgrade is not finished.
+    #[error("{key} needs format {format}, which `mainstay upgrade finish` enables")]
+    NeedsFormat {
+        /// The record.
+        key: Key,
+        /// The format level that it needs.
+        format: u32,
+    },
 }
 
 impl TxnError {
@@ -149,12 +157,26 @@ impl TxnError {
             TxnError::WrongKind { .. } | TxnError::Repeatable => {
                 "the store does not accept it; this is a bug in the cell".to_owned()
             }
+            TxnError::NeedsFormat { format, .. } => format!(
+                "it needs format {format}, and the upgrade of this cell is not finished. Ask the operator to run `mainstay \
+                 upgrade finish`"
+            ),
         }
     }
 
     /// The refusal of a request that would need this transaction, for tenants.
     pub fn refusal(&self) -> String {
-        format!("This is too much for one request: {}.", self.plainly())
+        let summary = match self {
+            TxnError::NeedsFormat { .. } => "This feature is not available yet",
+            TxnError::TooManyOperations { .. }
+            | TxnError::TooLarge { .. }
+            | TxnError::ValueTooLarge { .. }
+            | TxnError::BadKey { .. }
+            | TxnError::KeyTwice { .. }
+            | TxnError::WrongKind { .. }
+            | TxnError::Repeatable => "This is too much for one request",
+        };
+        format!("{summary}: {}.", self.plainly())
     }
 }
 
@@ -270,12 +292,14 @@ impl Txn {
 
     /// [`Txn::check`], and the bytes of all keys and values.
     pub fn weigh(&self) -> Result<usize, TxnError> {
-        let count = self.operations();
+        let is_guarded = self.preconditions.last().is_some_and(|last| *last.key() == Key::MARK);
+        let counted = &self.preconditions[..self.preconditions.len() - usize::from(is_guarded)];
+        let count = counted.len() + self.ops.len();
         if count > LIMITS.operations {
             return Err(TxnError::TooManyOperations { count });
         }
         let mut bytes = 0;
-        let keys = self.preconditions.iter().map(Precondition::key).chain(self.ops.iter().map(Op::key));
+        let keys = counted.iter().map(Precondition::key).chain(self.ops.iter().map(Op::key));
         for key in keys {
             let length = key.as_bytes().len();
             if length == 0 || length > LIMITS.key_bytes || *key == Key::HEAD {

@@ -38,7 +38,7 @@ impl View {
                 let inner = self.inner.read();
                 let (found, wanted) = inner.try_read(read);
                 if wanted.is_nothing() {
-                    return Ok(found);
+                    return found;
                 }
                 wanted
             };
@@ -46,7 +46,7 @@ impl View {
             self.fetch(ranges).await?;
         }
         self.world.timeout(CATCH_UP_WAIT_MAX, self.complete()).await.map_err(|_| self.still_loading())?;
-        Ok(self.peek(read))
+        self.inner.read().try_read(read).0
     }
 
     fn still_loading(&self) -> ReadError {

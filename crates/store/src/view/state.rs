@@ -3,7 +3,7 @@
 //! A state has either all entries or, while its view is being loaded, those that reads have asked for: see [`Pages`].
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use bytes::Bytes;
 
 use super::pages::{Pages, Wanted};
 use super::postings::Postings;
-use crate::port::{Batch, Entry, Key, KeyRange, Page, Revision};
+use super::unreadable::{self, TableOf, Unreadable};
+use crate::port::{Batch, Entry, Key, KeyRange, Page, ReadError, Revision};
 use crate::table::{DecodeError, Record};
 
 /// A way to find records of one table by something other than their key.
@@ -35,6 +36,8 @@ enum Kind {
     Joined(Joined),
     /// What is kept beside the entries.
     Derived(fn() -> Box<dyn Derived>),
+    /// The records of all tables that cannot be decoded.
+    Unreadable(TableOf),
 }
 
 /// How records are found by what another one says, to which they belong: subnets by the owner of their network.
@@ -49,7 +52,7 @@ pub struct Joined {
 }
 
 impl Index {
-    /// An index over a typed table. A record that cannot be decoded is in no index; reading it by key says why.
+    /// An index over a typed table. A record that cannot be decoded is in no index; see [`Index::of_unreadable`].
     pub const fn new(name: &'static str, table: &'static str, terms: fn(&Key, &Bytes) -> Vec<String>) -> Index {
         Index { name, table, is_numbered: false, kind: Kind::Terms(terms) }
     }
@@ -68,6 +71,11 @@ impl Index {
     /// Something that is [derived](Derived) from a table; `make` makes that of an empty one.
     pub const fn derived(name: &'static str, table: &'static str, make: fn() -> Box<dyn Derived>) -> Index {
         Index { name, table, is_numbered: false, kind: Kind::Derived(make) }
+    }
+
+    /// Tracks the records that cannot be decoded, in all tables. Reads that need one of them fail.
+    pub const fn of_unreadable(table_of: TableOf) -> Index {
+        Index { name: "unreadable records", table: "", is_numbered: false, kind: Kind::Unreadable(table_of) }
     }
 }
 
@@ -90,6 +98,8 @@ pub struct State {
     entries: BTreeMap<Key, Entry>,
     postings: Postings,
     derived: Vec<(Index, Box<dyn Derived>)>,
+    table_of: Option<TableOf>,
+    unreadable: BTreeMap<Key, Unreadable>,
     /// What is known of an incomplete state; `None`: it is complete.
     pages: Option<Pages>,
 }
@@ -102,11 +112,16 @@ impl State {
 
     pub(super) fn empty(indexes: Arc<[Index]>, revision: Revision) -> State {
         let derived = indexes.iter().filter_map(|index| match index.kind {
-            Kind::Terms(_) | Kind::Joined(_) => None,
+            Kind::Terms(_) | Kind::Joined(_) | Kind::Unreadable(_) => None,
             Kind::Derived(make) => Some((*index, make())),
         });
         let derived = derived.collect();
-        State { indexes, revision, entries: BTreeMap::new(), postings: Postings::default(), derived, pages: None }
+        let table_of = indexes.iter().find_map(|index| match index.kind {
+            Kind::Terms(_) | Kind::Joined(_) | Kind::Derived(_) => None,
+            Kind::Unreadable(table_of) => Some(table_of),
+        });
+        let (entries, postings, unreadable) = (BTreeMap::new(), Postings::default(), BTreeMap::new());
+        State { indexes, revision, entries, postings, derived, table_of, unreadable, pages: None }
     }
 
     /// The state at `revision`, of which nothing is known yet.
@@ -150,17 +165,22 @@ impl State {
         self.pages.as_ref()
     }
 
-    /// Runs `read` on this state.
+    /// Runs `read` on this state. Unreadable records are the caller's concern.
     pub fn read<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> T {
-        self.try_read(read).0
+        read(&self.reader())
     }
 
     /// The same, and what `read` has looked for in vain, if the state is incomplete: the result is valid only if that is
-    /// nothing.
-    pub(super) fn try_read<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> (T, Wanted) {
-        let reader = Reader { state: self, wanted: RefCell::default() };
+    /// nothing. The result is an error if `read` has met an unreadable record.
+    pub(super) fn try_read<T>(&self, read: impl FnOnce(&Reader<'_>) -> T) -> (Result<T, ReadError>, Wanted) {
+        let reader = self.reader();
         let found = read(&reader);
-        (found, reader.wanted.into_inner())
+        let failure = reader.failure.into_inner().filter(|_| !reader.skips_unreadable.get());
+        (failure.map_or(Ok(found), Err), reader.wanted.into_inner())
+    }
+
+    fn reader(&self) -> Reader<'_> {
+        Reader { state: self, wanted: RefCell::default(), failure: OnceCell::new(), skips_unreadable: Cell::new(false) }
     }
 
     /// Sets one entry. The caller has to settle the entries before they are read.
@@ -169,10 +189,16 @@ impl State {
         let after = entry.as_ref().and_then(Entry::record);
         let is_in = |table: &str| key.as_bytes().starts_with(table.as_bytes());
         let both = |terms: &dyn Fn(&Bytes) -> Vec<String>| [before, after].map(|it| it.map_or_else(Vec::new, terms));
+        let table = self.table_of.and_then(|table_of| table_of(key.as_bytes()));
+        let was_unreadable = self.unreadable.remove(&key);
+        let is_unreadable = table.zip(entry.as_ref()).and_then(|(table, entry)| Unreadable::examine(table, entry));
+        let indexed = [(&was_unreadable, before), (&is_unreadable, after)]
+            .map(|(unreadable, record)| unreadable.as_ref().map_or(record, |it| it.indexed_as.as_ref()));
         for index in &*self.indexes {
             match &index.kind {
                 Kind::Terms(terms) if is_in(index.table) => {
-                    self.postings.change(index, &key, both(&|record| terms(&key, record)));
+                    let terms = indexed.map(|record| record.map_or_else(Vec::new, |record| terms(&key, record)));
+                    self.postings.change(index, &key, terms);
                 }
                 Kind::Joined(joined) if is_in(index.table) => {
                     let terms = |record: &Bytes| {
@@ -191,13 +217,16 @@ impl State {
                         self.postings.change(index, &belonging, terms);
                     }
                 }
-                Kind::Terms(_) | Kind::Joined(_) | Kind::Derived(_) => {}
+                Kind::Terms(_) | Kind::Joined(_) | Kind::Derived(_) | Kind::Unreadable(_) => {}
             }
         }
         for (index, derived) in &mut self.derived {
             if is_in(index.table) {
                 derived.place(&key, entry.as_ref());
             }
+        }
+        if let Some(unreadable) = is_unreadable {
+            self.unreadable.insert(key.clone(), unreadable);
         }
         match entry {
             Some(entry) => self.entries.insert(key, entry),
@@ -214,6 +243,9 @@ impl State {
 pub struct Reader<'a> {
     state: &'a State,
     wanted: RefCell<Wanted>,
+    /// The first unreadable record that this read has met.
+    failure: OnceCell<ReadError>,
+    skips_unreadable: Cell<bool>,
 }
 
 impl<'a> Reader<'a> {
@@ -228,7 +260,31 @@ impl<'a> Reader<'a> {
         if found.is_none() {
             self.need(|| KeyRange::one(key));
         }
+        self.check_readable(key);
         found
+    }
+
+    /// The records that this process cannot decode, each with the cause. Garbage collection must not run while there are any:
+    /// their references are unknown.
+    pub fn unreadable(&self) -> impl ExactSizeIterator<Item = (&Key, &str)> {
+        self.state.unreadable.iter().map(|(key, unreadable)| (key, unreadable.cause.as_str()))
+    }
+
+    /// Whether there are [unreadable](Reader::unreadable) records.
+    pub fn has_unreadable(&self) -> bool {
+        !self.state.unreadable.is_empty()
+    }
+
+    /// Lets this read succeed although it meets unreadable records. For callers that report them, or conclude nothing from
+    /// their absence.
+    pub fn skip_unreadable(&self) {
+        self.skips_unreadable.set(true);
+    }
+
+    fn check_readable(&self, key: &Key) {
+        if let Some(unreadable) = self.state.unreadable.get(key) {
+            self.failure.get_or_init(|| ReadError::of_record(key, &unreadable.cause));
+        }
     }
 
     /// Whether everything is known. Before, what is read without need keeps its reader waiting.
@@ -252,7 +308,7 @@ impl<'a> Reader<'a> {
         // A range that ends before it starts is empty; BTreeMap would panic.
         let end = range.end.map(|end| end.max(range.start.clone()));
         let end = end.map_or(Bound::Unbounded, Bound::Excluded);
-        self.state.entries.range((Bound::Included(range.start), end))
+        self.state.entries.range((Bound::Included(range.start), end)).inspect(|(key, _)| self.check_readable(key))
     }
 
     /// All records of a table, in the order of their keys. One that cannot be decoded is an error of its own.
@@ -318,12 +374,17 @@ impl<'a> Reader<'a> {
         found.expect("the view was opened with the index of this derived data")
     }
 
-    /// The answer of an index is right only if its whole table is known.
+    /// The answer of an index is right only if its whole table is known, and every record of it is indexed.
     fn need_index(&self, name: &'static str) {
         for index in self.state.indexes.iter().filter(|index| index.name == name) {
-            self.need(|| KeyRange::prefix(index.table.as_bytes()));
-            if let Kind::Joined(joined) = &index.kind {
-                self.need(|| KeyRange::prefix(joined.table.as_bytes()));
+            let joined = if let Kind::Joined(joined) = &index.kind { Some(joined.table) } else { None };
+            for table in [index.table].into_iter().chain(joined) {
+                self.need(|| KeyRange::prefix(table.as_bytes()));
+                if self.has_unreadable() {
+                    let is_indexed = |it: &Unreadable| matches!(index.kind, Kind::Terms(_)) && it.indexed_as.is_some();
+                    let missing = unreadable::in_table(&self.state.unreadable, table).find(|(_, it)| !is_indexed(it));
+                    missing.into_iter().for_each(|(key, _)| self.check_readable(key));
+                }
             }
         }
     }

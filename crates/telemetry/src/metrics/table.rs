@@ -16,8 +16,12 @@ macro_rules! table {
 }
 
 table! {
+    /// Always 1. The labels are the version and commit of this process, and the newest format level that it supports.
+    BUILD_INFO = "mainstay_build_info", Gauge ["version", "commit", "format"];
     /// Events, by what became of them: published, dropped (no room), or unsigned.
     BUS_EVENTS = "mainstay_bus_events_total", Counter ["outcome"];
+    /// The format level of the cell, as this process knows it.
+    FORMAT_LEVEL = "mainstay_format_level", Gauge [];
     /// Requests to the public API.
     HTTP = "mainstay_http_seconds", Seconds ["method", "route", "status"];
     /// Appends to the agent's log.
@@ -46,6 +50,8 @@ table! {
     STORE_GROUPS = "mainstay_store_group_commits", Sizes [];
     /// Time to write and sync a group of transactions to the embedded store.
     STORE_SYNCS = "mainstay_store_sync_seconds", Seconds [];
+    /// Stored records that this process cannot decode. Garbage collection is paused while there are any.
+    UNREADABLE_RECORDS = "mainstay_unreadable_records", Gauge [];
     /// The store's revision that this process's view shows. Processes that differ for long do not follow the store.
     VIEW_REVISION = "mainstay_view_revision", Gauge [];
     /// Operations in progress, by workflow and state: running, waiting, failing, or undoing.

@@ -21,7 +21,7 @@ use world::World;
 use super::Plan;
 use crate::process::join::{self, Reception};
 use crate::process::membership::{self, Joining, Membership};
-use crate::process::{RELEASE, metrics, otlp, renew};
+use crate::process::{RELEASE, format, metrics, otlp, renew};
 
 /// A control process that has joined the cell and does nothing yet.
 pub(super) struct Base {
@@ -69,6 +69,7 @@ impl Base {
         health.metrics_at(metrics_at.clone());
         let settings = Settings::new(plan.place());
         plan.logs.follow(world, &settings);
+        metrics::describe_release(&metrics, &settings);
         join::refuse_removed(world, &settings, &credentials);
         let instance = plan.has(Role::Liveness).then(|| start_instance(world, &plan, &own, &tls, &ring, &settings));
         let routes = Routes::new(health.service()).add_service(telemetry::service::service(&ring));
@@ -95,6 +96,7 @@ impl Base {
             watch: Wanted::All,
             settings: &settings,
         });
+        format::follow(world, &settings, &server, &membership, (!plan.uses_store()).then(|| plan.home.clone()));
         if instance.is_none() {
             membership.found().await?;
         }
@@ -145,14 +147,10 @@ impl Base {
         }
     }
 
-    fn on_the_store(&self) -> bool {
-        super::ON_THE_STORE.iter().any(|role| self.plan.has(*role))
-    }
-
     /// From now on those are received at `listen` who want to join.
     pub(super) async fn receive(&self, listen: SocketAddr, reception: &Reception) -> anyhow::Result<()> {
         let home = &self.plan.home;
-        let at = join::start(&self.world, home, listen, reception, (&self.ring, &self.metrics)).await?;
+        let at = join::start(&self.world, home, listen, reception, (&self.ring, &self.metrics), &self.settings).await?;
         tracing::info!(%at, "hosts that want to join are received");
         if !at.ip().is_loopback() && self.plan.rpc_listen.ip().is_loopback() {
             tracing::warn!(
@@ -169,7 +167,7 @@ impl Base {
         self.health.serving();
         let metrics = Some((Listing::METRICS, self.metrics_at.clone()));
         let https = api.and_then(|url| url.strip_prefix("https://")).map(|at| (Listing::HTTPS, at.to_owned()));
-        let holds = self.on_the_store() && self.plan.home.holds_authority();
+        let holds = self.plan.uses_store() && self.plan.home.holds_authority();
         let authority = holds.then(|| (join::AUTHORITY, self.target.endpoint.clone()));
         self.membership.serving(metrics.into_iter().chain(https).chain(authority));
         Ok(())

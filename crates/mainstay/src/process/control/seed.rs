@@ -31,6 +31,10 @@ pub(super) async fn seed(
     networks: &Networks,
     images: &Arc<Images>,
 ) -> anyhow::Result<()> {
+    // Such a cell is not new, and its records must not be taken for missing.
+    if process.view.peek(|reader| reader.has_unreadable()) {
+        return Ok(());
+    }
     let home = &process.base.plan.home;
     let params = BootstrapParams { admin_password: home.admin_password()?, region: REGION.into() };
     identity.bootstrap(&params).await.context("cannot set up identity")?;

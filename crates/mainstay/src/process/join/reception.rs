@@ -11,6 +11,7 @@ use pki::{CertificateRequest, Identity, KeyHash, LEAF_VALID, Role};
 use proto::join::v1 as wire;
 use proto::join::v1::join_service_server::{JoinService, JoinServiceServer};
 use proto::join::v1::members_service_server::{MembersService, MembersServiceServer};
+use release::Format;
 use rpc::tls::{Credentials, Listener};
 use rpc::{Server, Stranger, Target, peer_of};
 use servers::BY_NODE;
@@ -21,8 +22,8 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use world::World;
 
-use crate::home::Home;
-use crate::process::{etcd_store, renew};
+use crate::home::{EtcdUser, Home};
+use crate::process::{etcd_users, renew};
 
 /// Calls of strangers at a time; each is a signature and a commit.
 const STRANGERS_MAX: usize = 16;
@@ -77,6 +78,7 @@ pub async fn start(
     listen: SocketAddr,
     reception: &Reception,
     (ring, metrics): (&Arc<Ring>, &Metrics),
+    settings: &Arc<config::Settings>,
 ) -> anyhow::Result<SocketAddr> {
     if !home.holds_authority() {
         anyhow::bail!(
@@ -89,6 +91,8 @@ pub async fn start(
     renew::keep_fresh(world, "joining".to_owned(), &credentials, move || kept.join_certificate(&own));
     let routes = Routes::new(JoinServiceServer::new(reception.clone())).prepare();
     let server = Server::new(ring, metrics, rpc::Limits { calls: STRANGERS_MAX }, routes);
+    let refusing = server.clone();
+    settings.follow(world, move |settings| refusing.require_format(settings.format()));
     let listener = Listener::bind(listen).await.context("cannot receive those who join")?;
     let address = listener.address();
     listener.serve_strangers(world, server, &credentials)?;
@@ -105,19 +109,19 @@ impl Inner {
 
     /// The certificate of the quorum's authority, for a role that uses a store on etcd; else nothing.
     fn quorum_authority(&self, role: Role) -> Result<String, Status> {
-        if self.home.cell.store.is_embedded() || !etcd_store::is_used_by(role) {
+        if self.home.cell.store.is_embedded() || !etcd_users::is_used_by(role) {
             return Ok(String::new());
         }
         Ok(self.home.quorum_authority(&self.world).map_err(failed)?.certificate_pem)
     }
 
     /// What such a role shows to etcd, on the key of `request`; a control host makes its own.
-    fn quorum_certificate(&self, role: Role, request: &CertificateRequest) -> Result<String, Status> {
-        if self.home.cell.store.is_embedded() || !etcd_store::is_used_by(role) || role == Role::Control {
+    fn quorum_certificate(&self, role: Role, format: Format, request: &CertificateRequest) -> Result<String, Status> {
+        if self.home.cell.store.is_embedded() || !etcd_users::is_used_by(role) || role == Role::Control {
             return Ok(String::new());
         }
         let authority = self.home.quorum_authority(&self.world).map_err(failed)?;
-        authority.certify_named(&self.world, role.as_str(), request).map_err(failed)
+        authority.certify_named(&self.world, &EtcdUser { role, format }.to_string(), request).map_err(failed)
     }
 
     fn identity(&self, role: Role, name: &str) -> Identity {
@@ -173,7 +177,7 @@ impl JoinService for Reception {
             driver: cell.driver.as_str().to_owned(),
             store: cell.store.to_string(),
             quorum_authority: self.0.quorum_authority(member.role)?,
-            quorum_certificate: self.0.quorum_certificate(member.role, &certificate_request)?,
+            quorum_certificate: self.0.quorum_certificate(member.role, Format::PREVIOUS, &certificate_request)?,
             server: format!("{}/{}", self.0.own.role, self.0.own.name),
             endpoint: self.0.own.endpoint.clone(),
             now_us: self.0.world.wall().as_micros(),
@@ -191,9 +195,10 @@ impl MembersService for Reception {
         self.0.desk.renew(peer.role, &peer.name, read.key_hash()).await.map_err(status)?;
         let identity = self.0.identity(peer.role, &peer.name);
         let certificate = authority.certify(&self.0.world, &identity, &read, LEAF_VALID).map_err(failed)?;
-        let quorum_certificate = self.0.quorum_certificate(peer.role, &read)?;
+        let quorum_certificate = self.0.quorum_certificate(peer.role, Format::PREVIOUS, &read)?;
+        let format_3_quorum_certificate = self.0.quorum_certificate(peer.role, Format::CURRENT, &read)?;
         tracing::info!(who = %identity, "a member's certificate was renewed");
-        Ok(Response::new(wire::RenewResponse { certificate, quorum_certificate }))
+        Ok(Response::new(wire::RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate }))
     }
 
     async fn fetch_keys(

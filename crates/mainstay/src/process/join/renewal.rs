@@ -11,13 +11,14 @@ use names::Directory;
 use pki::{Issued, Role};
 use proto::join::v1::members_service_client::MembersServiceClient;
 use proto::join::v1::{RenewRequest, RenewResponse};
+use release::Format;
 use rpc::tls::Credentials;
 use rpc::{Peers, Target};
 use telemetry::{Cx, Ring};
 use world::World;
 
 use super::AUTHORITY;
-use crate::home::Home;
+use crate::home::{EtcdUser, Home};
 use crate::process::membership::Membership;
 
 /// The wall clock may be set at any time, so it is looked at now and then, whatever it said before.
@@ -27,6 +28,8 @@ const TRY_EVERY: Duration = Duration::from_secs(600);
 /// The first try comes so soon after the start: those who could answer may not have been heard of yet.
 const FIRST_TRIES: u32 = 20;
 const FIRST_TRY_EVERY: Duration = Duration::from_millis(500);
+/// Between two requests for the certificate of this release's etcd user, at most.
+const LACKING_TRY_EVERY: Duration = Duration::from_secs(30);
 /// How long an answer is waited for.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -67,7 +70,13 @@ impl Asking {
     async fn run(self) {
         let (mut tries, who) = (0, format!("{}/{}", self.role, self.name));
         loop {
+            let listed = self.directory.changes();
             let pause = match self.renew_if_due().await {
+                _ if self.home.lacks_quorum_client(EtcdUser { role: self.role, format: Format::CURRENT }) => {
+                    // Only an upgraded control host issues it, and that shows in the directory.
+                    let _either_way = self.world.timeout(LACKING_TRY_EVERY, self.directory.changed(listed)).await;
+                    FIRST_TRY_EVERY
+                }
                 Ok(renewed) => {
                     if renewed {
                         tracing::info!(who, "a certificate was renewed");
@@ -105,9 +114,12 @@ impl Asking {
             let request = RenewRequest { certificate_request: certificate_request.clone() };
             match client.renew(request).await {
                 Ok(answer) => {
-                    let RenewResponse { certificate, quorum_certificate } = answer.into_inner();
+                    let RenewResponse { certificate, quorum_certificate, format_3_quorum_certificate } =
+                        answer.into_inner();
+                    let for_quorum =
+                        [(Format::PREVIOUS, &*quorum_certificate), (Format::CURRENT, &*format_3_quorum_certificate)];
                     let who = (self.role, self.name.as_str());
-                    match self.home.renewed(&self.world, who, certificate, &quorum_certificate) {
+                    match self.home.renewed(&self.world, who, certificate, for_quorum) {
                         Ok(fresh) => return Ok(fresh),
                         Err(error) => said.push(format!("{target}: {error:#}")),
                     }
@@ -124,6 +136,9 @@ impl Asking {
     fn authorities(&self) -> Vec<Target> {
         let all = self.directory.all();
         let holders = all.iter().filter(|one| one.endpoints.contains_key(AUTHORITY) && !one.status.is_final());
-        holders.filter_map(|one| one.target()).collect()
+        let mut holders: Vec<_> = holders.collect();
+        // The newest release first: it issues the certificates of all etcd users.
+        holders.sort_by_key(|one| std::cmp::Reverse(one.speaks.most));
+        holders.into_iter().filter_map(|one| one.target()).collect()
     }
 }

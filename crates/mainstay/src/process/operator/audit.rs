@@ -65,7 +65,7 @@ async fn confirmed(inner: &Inner) -> Result<wire::AuditResponse, Status> {
 }
 
 async fn look(inner: &Inner) -> Result<Look, Status> {
-    let known = inner.view.read(|reader| {
+    let known = inner.view.read_skipping_unreadable(|reader| {
         let nodes = reader.range(placement::Node::all()).map(|(key, _)| key.to_text());
         let names = nodes.filter_map(|key| key.strip_prefix(placement::Node::TABLE).map(str::to_owned));
         names.filter(|name| !is_over(reader, name)).collect::<Vec<_>>()
@@ -83,14 +83,14 @@ async fn look(inner: &Inner) -> Result<Look, Status> {
         }
     }
     let mut pools = BTreeMap::new();
-    for (pool, nodes) in inner.view.read(servers::reach::pools).await.map_err(unavailable)? {
+    for (pool, nodes) in inner.view.read_skipping_unreadable(servers::reach::pools).await.map_err(unavailable)? {
         let node = nodes.into_iter().find(|node| there.contains_key(node));
         match pool_stock(inner, &pool, node).await {
             Ok(volumes) => drop(pools.insert(pool, volumes)),
             Err(reason) => drop(silent.insert(format!("pool {pool}"), reason)),
         }
     }
-    let read = inner.view.read(|reader| {
+    let read = inner.view.read_skipping_unreadable(|reader| {
         let accounts = audit::accounts(reader);
         let compared = there.iter().map(|(node, stock)| Ok((node.clone(), audit::compare(reader, node, stock)?)));
         let pools =

@@ -25,7 +25,9 @@ pub(super) async fn stream(inner: &Inner) -> Result<Pieces, Status> {
     let snapshot = inner.view.store().snapshot().await.map_err(unavailable)?;
     let (cell, revision, at) = (inner.cell.clone(), snapshot.revision(), inner.ring.world().wall());
     tracing::info!(%revision, "a backup is being read");
-    let (writer, begin) = Writer::begin(&Header { cell, revision, at, release: RELEASE.to_owned() });
+    // Read after the snapshot has begun, so that the level is never lower than that of its records.
+    let (cell_format, _) = inner.view.read(store_format::mark::level).await.map_err(unavailable)?;
+    let (writer, begin) = Writer::begin(&Header { cell, revision, at, release: RELEASE.to_owned(), cell_format });
     let writing = Writing { snapshot, writer: Some(writer), ready: VecDeque::from([begin]) };
     Ok(Box::pin(stream::unfold(writing, Writing::next)))
 }

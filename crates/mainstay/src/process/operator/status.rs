@@ -59,6 +59,7 @@ pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
         as_of_us: as_of_us(stale.as_ref()),
         troubles,
         images_lacking: images_lacking(inner),
+        format: inner.view.peek(store_format::mark::level).0.number(),
         last_audit: inner.last_audit.lock().clone(),
     }
 }

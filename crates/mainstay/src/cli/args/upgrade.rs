@@ -1,0 +1,23 @@
+//! `mainstay upgrade`.
+
+use super::Ask;
+
+#[derive(Debug, clap::Args)]
+pub struct Upgrade {
+    #[command(flatten)]
+    pub ask: Ask,
+    #[command(subcommand)]
+    pub command: UpgradeCommand,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum UpgradeCommand {
+    /// Show the release of each process, the cell's format level and the next step.
+    Status,
+    /// Raise the cell's format level, which enables new features. Older releases cannot run afterwards.
+    Finish {
+        /// An offline process that will not return with its old release, as ROLE/NAME. May be repeated.
+        #[arg(long, value_name = "PROCESS", value_delimiter = ',')]
+        ignore: Vec<String>,
+    },
+}

@@ -1,0 +1,74 @@
+//! The version of this release, and the format levels that it supports.
+//!
+//! A [`Format`] numbers everything that crosses a process or a restart: records, journals, agent logs, backups and RPC. A cell
+//! has one level. A release supports its own and the previous one, and writes the previous one until the operator finishes
+//! the upgrade.
+//!
+//! The commit of a build is known only to the binary, so that a commit does not rebuild every crate.
+
+use std::fmt;
+
+/// The version of this release.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The version of peers that do not state a format level.
+pub const VERSION_WITHOUT_FORMAT: &str = "0.1.0";
+
+/// A format level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Format(u32);
+
+impl Format {
+    /// The level of release 0.1.0. It is also that of every store, log and peer that states none.
+    pub const PREVIOUS: Format = Format(2);
+    /// The level of this release.
+    pub const CURRENT: Format = Format(3);
+
+    /// The level that a message states. Older releases leave the number out or send a lower one.
+    pub const fn new(number: u32) -> Format {
+        if number < Format::PREVIOUS.0 { Format::PREVIOUS } else { Format(number) }
+    }
+
+    /// The level that a header or a fact states, if there is one.
+    pub fn from_text(text: Option<&str>) -> Format {
+        text.and_then(|text| text.parse().ok()).map_or(Format::PREVIOUS, Format::new)
+    }
+
+    /// Its number.
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// The number for a protobuf field. It is 0 for the previous level, whose messages must not contain the field.
+    pub fn to_field(self) -> u32 {
+        if self > Format::PREVIOUS { self.0 } else { 0 }
+    }
+}
+
+impl Default for Format {
+    fn default() -> Format {
+        Format::PREVIOUS
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_level_is_the_previous_one() {
+        for text in [None, Some(""), Some("0"), Some("1"), Some("three")] {
+            assert_eq!(Format::from_text(text), Format::PREVIOUS, "{text:?}");
+        }
+        assert!(Format::from_text(Some("4")) > Format::CURRENT);
+        for format in [Format::PREVIOUS, Format::CURRENT] {
+            assert_eq!(Format::new(format.to_field()), format);
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The format level of new cells, and of a cell that the previous release has written. Two binaries side by side are the subject
+//! of `cargo xtask upgrade`.
+
+use cell_tests::released::Released;
+use cell_tests::{Cell, records};
+use serde_json::json;
+
+const MARK: &str = "cell/mark";
+
+/// The version byte of the store's mark, if there is one.
+fn mark_version(cell: &Cell) -> Option<u8> {
+    records::read(&cell.home()).records.get(MARK).map(|mark| mark[0])
+}
+
+#[test]
+fn new_cell_starts_at_the_newest_format() {
+    let cell = Cell::start(1);
+    let status = cell.operator(&["upgrade", "finish"]);
+    assert_eq!((&status["format"], &status["blockers"]), (&json!(3), &json!([])));
+    assert_eq!((&cell.operator(&["status"])["format"], mark_version(&cell)), (&json!(3), Some(2)));
+    let (succeeded, output) = cell.said(&["upgrade", "finish", "--ignore", "agent/misspelt"]);
+    assert!(!succeeded && output.contains("no process agent/misspelt"), "{output}");
+}
+
+#[test]
+fn previous_format_stays_until_finish() {
+    let mut cell = Released::find("c1c52ec").unpack();
+    cell.run();
+    cell.all_nodes_up();
+    let status = cell.operator(&["upgrade", "status"]);
+    assert_eq!((&status["format"], mark_version(&cell)), (&json!(2), None));
+    assert!(status["next_step"].to_string().contains("mainstay upgrade finish"), "{status}");
+
+    let status = cell.operator(&["upgrade", "finish"]);
+    let processes = status["processes"].as_array().unwrap();
+    assert!(processes.len() == 3 && processes.iter().all(|process| process["enforced_format"] == 3), "{status}");
+    cell.kill_all();
+    assert_eq!(mark_version(&cell), Some(2));
+    let log = std::fs::read(cell.path("agents/node-1/agent.wal")).unwrap();
+    let mut entries = world::frames::parse(&log).0.into_iter().map(|record| agent_core::decode(record).unwrap().1);
+    assert!(entries.any(|entry| matches!(entry, agent_core::Entry::Format(format) if format.number() == 3)));
+
+    cell.run();
+    cell.all_nodes_up();
+    let admin = cell.admin();
+    admin.reaches(&admin.create("after the upgrade"), "ACTIVE");
+}
