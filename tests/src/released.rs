@@ -20,14 +20,14 @@ use serde_json::Value;
 
 use crate::{Cell, Client};
 
-pub use guest::has_started;
+pub use guest::{boot_from, has_started};
 pub use written::write;
 
 /// Every release whose homes are in `tests/released`.
-pub const ALL: &[&str] = &["2d1394b"];
+pub const ALL: &[&str] = &["2d1394b", "c1c52ec"];
 
-/// The newest versions of the APIs that the first release knew: later ones answer the same in them.
-const VERSIONS: &[(&str, &str)] = &[("openstack-api-version", "compute 2.96, placement 1.39")];
+/// The newest versions of the APIs in the first release that had each: later releases answer the same in them.
+const VERSIONS: &[(&str, &str)] = &[("openstack-api-version", "compute 2.96, placement 1.39, volume 3.60")];
 /// How many nodes the cell has.
 const NODES: usize = 2;
 const HOME: &str = "home.tar.gz";
@@ -64,6 +64,11 @@ impl Released {
     #[track_caller]
     pub fn known(&self, place: &str) -> &Value {
         self.known.pointer(place).unwrap_or_else(|| panic!("nothing is on file at {place}"))
+    }
+
+    /// The id of a resource by its name in `everything.txt`, or `None` if this release did not create it.
+    pub fn id(&self, name: &str) -> Option<String> {
+        self.known["made"].get(name).map(script::id_of)
     }
 
     /// How what the API and the operator's commands answer now differs from what it answered then, in words.

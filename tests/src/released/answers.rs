@@ -21,6 +21,10 @@ const LEFT_OUT: &[&str] = &[
     "/limits",
     "tenant-usage",
     "/statistics",
+    "usage_audit_log",
+    // These change a volume type, although their method is GET.
+    "/associate",
+    "/disassociate",
 ];
 
 /// Lists that a later release may make longer: what it knows by itself.
@@ -58,6 +62,9 @@ const MOVING: &[&str] = &[
     "heartbeat_timestamp",
     "started_at",
     "configurations",
+    // Of volume services: the last heartbeat, and the release.
+    "last-update",
+    "driver_version",
 ];
 
 /// Asks for one thing.

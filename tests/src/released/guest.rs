@@ -1,6 +1,7 @@
 //! A home with a real guest: its disk is what a user misses most.
 //!
 //! The guest is a boot sector that counts its starts on its own disk (`tests/released/counter.S`), so the home stays small.
+//! Since c1c52ec the home also has a full and an incremental backup of a volume with that guest, made after its first and second boot.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::{Released, keep_boot, new_boot, pack, unpack};
-use crate::{Cell, Client, Machine, signal, until};
+use crate::{Cell, Client, Machine, Storage, signal, until};
 
 pub(super) const HOME: &str = "guest.tar.gz";
 const SOURCE: &str = "released/counter.S";
@@ -43,6 +44,35 @@ pub fn has_started(admin: &Client, server: &str, times: usize) {
     });
 }
 
+/// Boots a server from a volume, which is deleted with it. Returns the server's id.
+pub fn boot_from(admin: &Client, volume: &str) -> String {
+    let root = json!({
+        "boot_index": 0, "source_type": "volume", "uuid": volume, "destination_type": "volume", "delete_on_termination": true,
+    });
+    let server = json!({ "name": "from a volume", "flavorRef": "1", "block_device_mapping_v2": [root] });
+    let server = admin.post("/compute/v2.1/servers", &json!({ "server": server })).is(202).text("/server/id");
+    admin.reaches(&server, "ACTIVE");
+    server
+}
+
+/// Leaves two backups as the only copies of a boot volume.
+fn back_up_boot_volume(storage: &Storage) {
+    let admin = &storage.0;
+    let volume = storage.create(&json!({ "size": 1, "imageRef": admin.server("")["server"]["imageRef"] }));
+    storage.becomes("volume", &volume, "available");
+    let server = boot_from(admin, &volume);
+    has_started(admin, &server, 1);
+    storage.back_up_as(&volume, false);
+    storage.becomes("volume", &volume, "in-use");
+    admin.act(&server, &json!({ "reboot": { "type": "HARD" } }));
+    admin.reaches(&server, "ACTIVE");
+    has_started(admin, &server, 2);
+    storage.back_up_as(&volume, true);
+    storage.becomes("volume", &volume, "in-use");
+    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    admin.vanishes(&server);
+}
+
 /// Writes the home, with the binary that is in use.
 pub(super) fn write(to: &Path) {
     let mut cell = Cell::of_guests();
@@ -56,6 +86,8 @@ pub(super) fn write(to: &Path) {
     let server = admin.create("counts its starts");
     admin.reaches(&server, "ACTIVE");
     has_started(&admin, &server, 1);
+    back_up_boot_volume(&Storage(admin));
+    cell.audits_clean(STARTS_WITHIN);
     cell.kill_all();
     signal(Machine::of(&cell.home()).process(&server), Signal::KILL);
     pack(cell.dir(), &to.join(HOME));

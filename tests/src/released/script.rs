@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::VERSIONS;
-use crate::{Cell, Client, until};
+use crate::{Cell, Client, Storage, until};
 
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
@@ -32,6 +32,7 @@ pub(super) fn play(cell: &Cell, text: &str) -> Played {
                 assert!(good, "{line}: {said}");
             }
             ("wait", [server, status]) => drop(client.reaches(server, status)),
+            ("wait", [kind, id, status]) => drop(Storage(client.clone()).becomes(kind, id, status)),
             ("key", [text]) => key = Some((*text).to_owned()),
             _ => played.ask(&client, &line, key.take()),
         }

@@ -1,22 +1,27 @@
 //! Homes that released binaries have written open whole with today's binary.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::time::Duration;
 
 use cell_tests::released::{self, Released};
-use cell_tests::{Cell, Client, token_key, until};
+use cell_tests::{Cell, Client, Storage, token_key, until};
 use identity::token::{self, Claims};
-use serde_json::Value;
+use serde_json::{Value, json};
 use world::Wall;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn released_homes_open_whole() {
-    released::ALL.iter().for_each(|release| opens_whole(&Released::find(release)));
+    released::ALL.iter().for_each(|release| opens_whole(release));
 }
 
-fn opens_whole(released: &Released) {
+fn opens_whole(release: &str) {
+    let released = &Released::find(release);
     let mut cell = released.unpack();
+    let stored = blobs(&cell);
+    assert!(!stored.is_empty(), "the home of {release} has blobs");
     cell.run();
     cell.all_nodes_up();
     let admin = cell.admin();
@@ -26,6 +31,57 @@ fn opens_whole(released: &Released) {
     cell.audits_clean(WITHIN);
     let differences = released.differences(&cell, &admin);
     assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
+    // The first release had neither volumes nor these server states.
+    if release != released::ALL[0] {
+        servers_become_active(released, &admin);
+        volumes_are_usable(released, &Storage(admin));
+        cell.audits_clean(WITHIN);
+    }
+    let lost: Vec<OsString> = stored.difference(&blobs(&cell)).cloned().collect();
+    assert!(lost.is_empty(), "blobs of {release} were deleted: {lost:?}");
+}
+
+/// The files with the content of images and backups.
+fn blobs(cell: &Cell) -> BTreeSet<OsString> {
+    let files = std::fs::read_dir(cell.path("images/blobs")).expect("the directory of blobs");
+    files.map(|file| file.expect("a directory entry").file_name()).collect()
+}
+
+#[track_caller]
+fn id(released: &Released, name: &str) -> String {
+    released.id(name).unwrap_or_else(|| panic!("the release created no `{name}`"))
+}
+
+/// Servers leave the states in which the release left them.
+fn servers_become_active(released: &Released, admin: &Client) {
+    for (name, status, action) in [
+        ("shelved", "SHELVED_OFFLOADED", "unshelve"),
+        ("suspended", "SUSPENDED", "resume"),
+        ("rescued", "RESCUE", "unrescue"),
+        ("unconfirmed", "VERIFY_RESIZE", "confirmResize"),
+    ] {
+        let server = id(released, name);
+        admin.reaches(&server, status);
+        let answer = admin.post(&format!("/compute/v2.1/servers/{server}/action"), &json!({ action: null }));
+        assert!(matches!(answer.status, 202 | 204), "{action}: {answer:?}");
+        admin.reaches(&server, "ACTIVE");
+    }
+    for name in ["resized", "unconfirmed"] {
+        assert_eq!(admin.reaches(&id(released, name), "ACTIVE")["flavor"]["id"], "larger", "{name}");
+    }
+}
+
+/// Attaching a restored volume makes the node download the backup and verify its hash.
+fn volumes_are_usable(released: &Released, storage: &Storage) {
+    let server = id(released, "database");
+    let restored = ["full", "incremental"].map(|backup| storage.restore(&id(released, backup), None));
+    let copy = storage.create(&json!({ "size": 2, "snapshot_id": id(released, "snapshot") }));
+    storage.becomes("volume", &copy, "available");
+    let attached = ["attached", "encrypted"].map(|name| id(released, name));
+    attached.iter().for_each(|volume| storage.detach(&server, volume));
+    for volume in restored.iter().chain(&attached).chain([&copy, &id(released, "detached")]) {
+        storage.attach(&server, volume);
+    }
 }
 
 /// A password, an application credential, and a token that the release has signed.
@@ -33,7 +89,7 @@ fn secrets_work(released: &Released, cell: &Cell) {
     let ann = cell.anonymous().login("ann", "second-of-ann", "shop");
     assert_eq!(ann.project, *released.known("/made/shop/project/id"));
     let robot = released.known("/made/robot/application_credential/id");
-    let robot = serde_json::json!({ "auth": { "identity": {
+    let robot = json!({ "auth": { "identity": {
         "methods": ["application_credential"],
         "application_credential": { "id": robot, "secret": "secret-of-robot" },
     }}});

@@ -2,17 +2,20 @@
 
 use std::time::Duration;
 
-use cell_tests::released::{self, Released, has_started};
+use cell_tests::Storage;
+use cell_tests::released::{self, Released, boot_from, has_started};
 use serde_json::json;
 
 const SETTLES_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn guests_of_releases_start_from_their_disks() {
-    released::ALL.iter().for_each(|release| starts_again(&Released::find(release)));
+    let restored: Vec<usize> = released::ALL.iter().map(|release| starts_again(&Released::find(release))).collect();
+    assert_eq!(restored[..2], [0, 2], "the first release had no backups");
 }
 
-fn starts_again(released: &Released) {
+/// Returns the number of backups that were restored.
+fn starts_again(released: &Released) -> usize {
     let mut cell = released.unpack_guest();
     cell.run();
     cell.all_nodes_up();
@@ -25,5 +28,23 @@ fn starts_again(released: &Released) {
     has_started(&admin, server, 2);
     admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
     admin.vanishes(server);
+    let restored = boot_backups(&Storage(admin));
     cell.settles_empty(SETTLES_WITHIN);
+    cell.audits_clean(SETTLES_WITHIN);
+    restored
+}
+
+/// Boots a server from each backup. The full one holds one boot, the incremental one holds two.
+fn boot_backups(storage: &Storage) -> usize {
+    let admin = &storage.0;
+    let listed = admin.get("/volume/v3/backups/detail").is(200).body;
+    let backups = listed["backups"].as_array().expect("a list of backups");
+    for backup in backups {
+        let volume = storage.restore(backup["id"].as_str().expect("an id"), None);
+        let server = boot_from(admin, &volume);
+        has_started(admin, &server, if backup["is_incremental"] == true { 3 } else { 2 });
+        admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+        admin.vanishes(&server);
+    }
+    backups.len()
 }
