@@ -23,7 +23,7 @@ pub(crate) fn cell(args: &[OsString]) -> anyhow::Result<()> {
     if verb == "up" && !light && !helps {
         packages::for_hosts()?;
         host_image::build(host_image::Release::Bookworm)?;
-        package::of_tests("0.1.0~1")?;
+        package::current_for_tests()?;
     }
     let mut rig = packages::as_root(&house::target().join("debug/cell").display().to_string())?;
     rig.args(args.first());

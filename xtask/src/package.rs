@@ -31,14 +31,45 @@ pub(crate) struct Wanted {
     version: Option<String>,
 }
 
+/// The sources of a package.
+struct Origin {
+    /// The directory that contains `packaging/` and `docs/`.
+    dir: PathBuf,
+    release: String,
+    commit: String,
+    /// The Debian version.
+    version: String,
+}
+
+impl Origin {
+    fn working_tree() -> anyhow::Result<Origin> {
+        Origin::new(house::root(), env!("CARGO_PKG_VERSION"), "HEAD")
+    }
+
+    /// A tagged commit has the version of its release. Any other has one that sorts before the release and grows with each commit.
+    fn new(dir: &Path, release: &str, revision: &str) -> anyhow::Result<Origin> {
+        let git = |args: &[&str]| run::output(run::command("git").args(args)).map(|text| text.trim().to_owned());
+        let commit = git(&["rev-parse", "--short=8", &format!("{revision}^{{commit}}")])?;
+        let version = if git(&["tag", "--points-at", &commit])?.lines().any(|tag| tag == format!("v{release}")) {
+            release.to_owned()
+        } else {
+            format!("{release}~{}.{commit}", git(&["rev-list", "--count", &commit])?)
+        };
+        Ok(Origin { dir: dir.to_owned(), release: release.to_owned(), commit, version })
+    }
+}
+
 /// Makes the package, and says where it is.
 pub(crate) fn package(wanted: &Wanted) -> anyhow::Result<()> {
     packages::for_packages()?;
     let program = wanted.program.clone().map_or_else(|| build(wanted.quick), Ok)?;
     guest_image::build(&house::guest_image(), &mut |line| println!("{line}"))?;
     let out = std::path::absolute(wanted.out.clone().unwrap_or_else(|| house::target().join("package")))?;
-    let version = wanted.version.clone().map_or_else(version, Ok)?;
-    println!("{}", make(&program, &out, &version, wanted.quick)?.display());
+    let mut origin = Origin::working_tree()?;
+    if let Some(version) = &wanted.version {
+        origin.version.clone_from(version);
+    }
+    println!("{}", make(&program, &out, &origin, wanted.quick)?.display());
     Ok(())
 }
 
@@ -48,15 +79,42 @@ fn build(quick: bool) -> anyhow::Result<PathBuf> {
     Ok(house::target().join(dir).join("mainstay"))
 }
 
-/// Packs the program that tests use.
-pub(crate) fn of_tests(version: &str) -> anyhow::Result<PathBuf> {
-    packages::for_packages()?;
-    guest_image::build(&house::guest_image(), &mut |line| println!("{line}"))?;
-    make(&house::target().join("debug/mainstay"), &house::target().join("package"), version, true)
+/// Packs the program that tests use, as the only package in `target/package/current`.
+pub(crate) fn current_for_tests() -> anyhow::Result<PathBuf> {
+    make(&house::target().join("debug/mainstay"), &prepare("current")?, &Origin::working_tree()?, true)
 }
 
-/// Packs `program` as `version` into the directory `out`.
-fn make(program: &Path, out: &Path, version: &str, quick: bool) -> anyhow::Result<PathBuf> {
+/// Packs the binary of an earlier commit with that commit's units, maintainer scripts and manual, as the only package in
+/// `target/package/previous`.
+pub(crate) fn previous_for_tests(program: &Path, commit: &str) -> anyhow::Result<PathBuf> {
+    let out = prepare("previous")?;
+    let (archive, sources) = (out.join("sources.tar"), out.join("sources"));
+    fs::create_dir_all(&sources)?;
+    run::check(run::command("git").args(["archive", "--output"]).arg(&archive).args([commit, "packaging", "docs"]))?;
+    run::check(run::command("tar").arg("-xf").arg(&archive).arg("-C").arg(&sources))?;
+    let printed = run::output(run::command(program).arg("--version"))?;
+    let release = printed.split_whitespace().nth(1).with_context(|| format!("no version in {printed:?}"))?;
+    let package = make(program, &out, &Origin::new(&sources, release, commit)?, true)?;
+    fs::remove_file(archive)?;
+    fs::remove_dir_all(sources)?;
+    Ok(package)
+}
+
+/// Installs the packaging tools, builds the guest image, and returns the empty directory `target/package/NAME`.
+fn prepare(name: &str) -> anyhow::Result<PathBuf> {
+    packages::for_packages()?;
+    guest_image::build(&house::guest_image(), &mut |line| println!("{line}"))?;
+    let out = house::target().join("package").join(name);
+    if out.exists() {
+        fs::remove_dir_all(&out)?;
+    }
+    fs::create_dir_all(&out)?;
+    Ok(out)
+}
+
+/// Packs `program` into the directory `out`.
+fn make(program: &Path, out: &Path, origin: &Origin, quick: bool) -> anyhow::Result<PathBuf> {
+    let version = &origin.version;
     let tree = out.join("tree");
     if tree.exists() {
         fs::remove_dir_all(&tree)?;
@@ -66,7 +124,7 @@ fn make(program: &Path, out: &Path, version: &str, quick: bool) -> anyhow::Resul
         fs::create_dir_all(file.parent().unwrap_or(&tree))?;
         Ok(file)
     };
-    let source = |at: &str| house::root().join(at);
+    let source = |at: &str| origin.dir.join(at);
 
     let own = place("usr/bin/mainstay")?;
     run::check(run::command("strip").arg("-o").arg(&own).arg(program))?;
@@ -101,6 +159,7 @@ fn make(program: &Path, out: &Path, version: &str, quick: bool) -> anyhow::Resul
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;
     }
     let control = fs::read_to_string(source("packaging/debian/control"))?;
+    let control = control.replace("@RELEASE@", &origin.release).replace("@COMMIT@", &origin.commit);
     let control = control.replace("@VERSION@", version).replace("@LIBRARIES@", &libraries(&own, out)?);
     fs::write(place("DEBIAN/control")?, control.replace("@SIZE@", &kibibytes(&tree)?.to_string()))?;
 
@@ -111,16 +170,6 @@ fn make(program: &Path, out: &Path, version: &str, quick: bool) -> anyhow::Resul
     )?;
     fs::remove_dir_all(&tree)?;
     Ok(package)
-}
-
-/// The release's, or, between releases, one before it that grows with each commit.
-fn version() -> anyhow::Result<String> {
-    let git = |args: &[&str]| run::output(run::command("git").args(args)).map(|text| text.trim().to_owned());
-    let release = env!("CARGO_PKG_VERSION");
-    if git(&["tag", "--points-at", "HEAD"])?.lines().any(|tag| tag == format!("v{release}")) {
-        return Ok(release.to_owned());
-    }
-    Ok(format!("{release}~{}.{}", git(&["rev-list", "--count", "HEAD"])?, git(&["rev-parse", "--short=8", "HEAD"])?))
 }
 
 /// The packages with the libraries that `program` is linked with, as Debian's own tool finds them.

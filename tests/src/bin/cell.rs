@@ -5,13 +5,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cell_tests::chaos::any_seed;
-use cell_tests::rig::booted::{Booted, target};
-use cell_tests::rig::site::{Release, Site, commands};
+use cell_tests::rig::booted::Booted;
+use cell_tests::rig::site::{Package, Release, Site, commands};
 use cell_tests::rig::{Measure, Net, Rig, Shape, losses, moves, roles};
 use clap::{Parser, Subcommand, ValueEnum};
 
-/// What `cargo xtask cell` has packed.
-const PACKAGE: &str = "mainstay_0.1.0~1_amd64.deb";
 /// The network of a rig that is made by hand; tests take others.
 const NUMBER: u8 = 1;
 
@@ -111,7 +109,7 @@ fn boot(dir: &Path) {
     down(dir);
     let site = Site::new(NUMBER, dir, Release::Bookworm, &["c1", "c2", "c3"]);
     println!("three hosts have booted; they are set up now, as docs/cluster.md says");
-    site.bring_package(&target().join("package").join(PACKAGE));
+    site.bring_package(&Package::Current.file());
     commands("cluster.md").iter().for_each(|block| drop(site.follow(block)));
     // The same as on the host, but for the place of the authority's certificate.
     let (own, here) = ("/var/lib/mainstay", dir.join("c1/upper/var/lib/mainstay"));

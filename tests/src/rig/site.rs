@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::Net;
-use super::booted::Booted;
+use super::booted::{Booted, target};
 
 /// A release of Debian that hosts may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,31 @@ impl Release {
             Release::Bookworm => "bookworm",
             Release::Trixie => "trixie",
         }
+    }
+}
+
+/// The packages that `cargo xtask` makes for hosts.
+#[derive(Clone, Copy, Debug)]
+pub enum Package {
+    /// Of the previous release.
+    Previous,
+    /// Of the working tree.
+    Current,
+}
+
+impl Package {
+    /// The package's file.
+    ///
+    /// # Panics
+    /// If it has not been built.
+    pub fn file(self) -> PathBuf {
+        let (dir, command) = match self {
+            Package::Previous => ("package/previous", "cargo xtask upgrade"),
+            Package::Current => ("package/current", "cargo xtask test --suite installed"),
+        };
+        let mut files = std::fs::read_dir(target().join(dir)).into_iter().flatten().flatten().map(|file| file.path());
+        let found = files.find(|file| file.extension().is_some_and(|extension| extension == "deb"));
+        found.unwrap_or_else(|| panic!("target/{dir} has no package: `{command}` makes it"))
     }
 }
 
@@ -128,10 +153,27 @@ fn place(name: &str) -> u8 {
 /// # Panics
 /// If there is no such page, or it has no commands.
 pub fn commands(page: &str) -> Vec<String> {
-    let file: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
-    let text = std::fs::read_to_string(file).expect("the page can be read");
-    let blocks = text.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap_or_default().to_owned());
-    let blocks: Vec<String> = blocks.collect();
+    let blocks = blocks(&read(page));
     assert!(!blocks.is_empty(), "{page} has no commands");
     blocks
+}
+
+/// The first block of shell commands in the section `## HEADING` of a page of the manual.
+///
+/// # Panics
+/// If there is no such section, or it has no commands.
+pub fn section(page: &str, heading: &str) -> String {
+    let text = read(page);
+    let section = text.split("\n## ").find(|section| section.lines().next() == Some(heading));
+    let block = section.and_then(|section| blocks(section).into_iter().next());
+    block.unwrap_or_else(|| panic!("{page} has no commands under `{heading}`"))
+}
+
+fn read(page: &str) -> String {
+    let file: PathBuf = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
+    std::fs::read_to_string(file).expect("the page can be read")
+}
+
+fn blocks(text: &str) -> Vec<String> {
+    text.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap_or_default().to_owned()).collect()
 }

@@ -1,13 +1,14 @@
 //! Mainstay as operators have it: the Debian package on hosts with systemd, installed and kept as the manual says.
 //!
 //! A long suite. It needs root, and what `cargo xtask host-image` and `cargo xtask package` make; `cargo xtask test --suite
-//! installed` makes both.
+//! installed` makes both. The module `upgrade` also needs the previous release's package, and is run by `cargo xtask upgrade`.
 
 mod site;
+mod upgrade;
 
 use std::time::Duration;
 
-use cell_tests::rig::site::{Release, commands};
+use cell_tests::rig::site::{Package, Release, commands};
 use cell_tests::until;
 use site::{Session, Site};
 
@@ -17,7 +18,7 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(120);
 fn first_server_and_one_host_as_the_manual_says() {
     let site = Site::new(31, Release::Trixie, &["c1"]);
     let host = site.host("c1");
-    site.bring(site::OLD);
+    site.bring(Package::Current);
     let mut blocks = commands("install.md").into_iter();
     let said = site.follow(&blocks.next().expect("the first server"));
     assert!(said.contains("The guest says:") && said.contains("Linux first"), "{said}");
@@ -45,7 +46,7 @@ fn first_server_and_one_host_as_the_manual_says() {
 #[test]
 fn three_hosts_live_as_the_manual_says() {
     let mut site = Site::new(32, Release::Bookworm, &["c1", "c2", "c3", "n1"]);
-    site.bring(site::OLD);
+    site.bring(Package::Current);
     for page in ["cluster.md", "events.md"] {
         commands(page).iter().for_each(|block| drop(site.follow(block)));
     }
@@ -66,13 +67,6 @@ fn three_hosts_live_as_the_manual_says() {
     until("every node is there again", SETTLES_WITHIN, || site.nodes_up(3));
     all_go_on(&site, &sessions);
 
-    // The upgrade.
-    site.bring(site::NEW);
-    let mut upkeep = commands("maintenance.md").into_iter();
-    site.follow(&upkeep.next().expect("the upgrade"));
-    until("every node is there after the upgrade", SETTLES_WITHIN, || site.nodes_up(3));
-    all_go_on(&site, &sessions);
-
     // Each host is rebooted in turn: its guest has written what it had in mind, and everybody else's goes on.
     for name in ["c2", "c3", "c1"] {
         let server = servers.iter().find(|server| server.host == name).expect("each has one");
@@ -88,7 +82,7 @@ fn three_hosts_live_as_the_manual_says() {
     site.host_mut("c2").lose_power();
     until("every node is there after the loss of power", SETTLES_WITHIN, || site.nodes_up(3));
 
-    upkeep.for_each(|block| drop(site.follow(&block)));
+    commands("maintenance.md").iter().for_each(|block| drop(site.follow(block)));
     until("the cell is as it was", SETTLES_WITHIN, || site.nodes_up(3));
     until("nothing is amiss", SETTLES_WITHIN, || site.host("c1").run("mainstay audit"));
 }

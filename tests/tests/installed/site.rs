@@ -5,14 +5,10 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use cell_tests::rig::booted::{Booted, target};
-use cell_tests::rig::site::{self, Release};
+use cell_tests::rig::site::{self, Package, Release};
 use cell_tests::{Client, pause, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-/// Packages that `cargo xtask test --suite installed` makes.
-pub(crate) const OLD: &str = "mainstay_0.1.0~1_amd64.deb";
-pub(crate) const NEW: &str = "mainstay_0.1.0~2_amd64.deb";
 
 /// Emulated, on a busy machine.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(300);
@@ -43,9 +39,9 @@ impl Site {
         self.site.host_mut(name)
     }
 
-    /// Gives the operator one of the packages, and takes the other.
-    pub(crate) fn bring(&self, name: &str) {
-        self.bring_package(&target().join("package").join(name));
+    /// Puts a package into the operator's directory, in place of any other.
+    pub(crate) fn bring(&self, package: Package) {
+        self.bring_package(&package.file());
     }
 
     /// Whether so many nodes take servers, and no process is in trouble.
@@ -129,6 +125,18 @@ impl Server {
     pub(crate) fn says(&self, host: &Booted, command: &str) -> String {
         let line = format!("ssh -o BatchMode=yes -o ConnectTimeout=5 tiny@{} '{command}'", self.address);
         until(&format!("`{command}` in {}", self.id), ANSWERS_WITHIN, || host.run(&line))
+    }
+
+    /// The pid of its QEMU and the boot id of its kernel. A restart of either changes the result.
+    pub(crate) fn incarnation(&self, host: &Booted) -> (String, String) {
+        let pid = host.must(&format!("pgrep -f '^[^ ]*qemu-system.*{}'", self.id));
+        (pid, self.says(host, "cat /proc/sys/kernel/random/boot_id"))
+    }
+
+    /// Deletes it, and waits until it is gone.
+    pub(crate) fn delete(self) {
+        self.admin.delete(&format!("/compute/v2.1/servers/{}", self.id)).is(204);
+        self.admin.vanishes(&self.id);
     }
 
     /// Starts it, after its host was off.
