@@ -34,6 +34,7 @@ pub mod records;
 pub mod released;
 pub mod rig;
 mod ssh;
+pub mod upgrade;
 mod volumes;
 mod wait;
 mod watcher;

@@ -35,7 +35,12 @@ impl Process {
         Process::spawn(Command::new(binary::path()), arguments, log, environment)
     }
 
-    /// The same in this network namespace.
+    /// Starts another program on this machine.
+    pub fn start_other(program: &Path, arguments: &[String], log: &Path) -> Process {
+        Process::spawn(Command::new(program), arguments, log, &[])
+    }
+
+    /// Starts the program in this network namespace.
     pub fn start_in(namespace: &str, arguments: &[String], log: &Path) -> Process {
         Process::start_other_in(namespace, binary::path(), arguments, log)
     }
@@ -77,15 +82,24 @@ impl Process {
     /// Waits until it says `ready`, and returns what it said then.
     pub fn ready(&mut self) -> String {
         until("the line `ready`", READY_WITHIN, || {
-            let out = std::fs::read_to_string(&self.out).unwrap_or_default();
-            if let Some(line) = out.lines().find(|line| line.starts_with("ready")).filter(|_| out.ends_with('\n')) {
-                return Ok(line.to_owned());
+            if let Some(line) = self.ready_line() {
+                return Ok(line);
             }
             if let Ok(Some(status)) = self.child.try_wait() {
                 panic!("it ended instead of getting ready ({status}):\n{}", self.log_end());
             }
             Err(self.log_end())
         })
+    }
+
+    /// Whether it has printed `ready`.
+    pub fn is_ready(&self) -> bool {
+        self.ready_line().is_some()
+    }
+
+    fn ready_line(&self) -> Option<String> {
+        let out = std::fs::read_to_string(&self.out).unwrap_or_default();
+        out.lines().find(|line| line.starts_with("ready")).filter(|_| out.ends_with('\n')).map(str::to_owned)
     }
 
     /// Lets it run on when this process ends.
@@ -128,6 +142,14 @@ impl Process {
     /// If it does not end, or not with success.
     pub fn terminate(&mut self) {
         signal(self.id(), Signal::TERM);
+        self.exits_cleanly();
+    }
+
+    /// Waits for the exit of a process that has received SIGTERM.
+    ///
+    /// # Panics
+    /// If it does not exit, or not with success.
+    pub fn exits_cleanly(&mut self) {
         let status = until("the end after SIGTERM", ENDS_WITHIN, || match self.child.try_wait() {
             Ok(Some(status)) => Ok(status),
             other => Err(format!("{other:?}")),

@@ -34,7 +34,7 @@ use crate::wait::once_reached;
 use crate::{Client, Cut, Signal, SmallDisk, binary, until};
 
 pub use crowd::{Crowd, Tally};
-use host::{API, at};
+use host::{API, ETCD_CLIENTS, JOIN, at};
 pub use host::{Daemon, Host, Kind};
 pub use losses::Measure;
 pub use net::Net;
@@ -103,7 +103,9 @@ impl Rig {
                 let enter = space::enter(&namespace, &dir.join(&host));
                 let mut down = Command::new(&enter[0]);
                 down.args(&enter[1..]).arg(binary::path()).args(["down", "--home"]).arg(&home);
-                let _what_is_left_is_said = down.status();
+                if let Some(failed) = down.output().ok().filter(|output| !output.status.success()) {
+                    eprint!("{}{}", String::from_utf8_lossy(&failed.stdout), String::from_utf8_lossy(&failed.stderr));
+                }
             }
             kill_all_in(&namespace, None);
         }
@@ -150,6 +152,21 @@ impl Rig {
     /// The home of the cell on a host.
     pub fn home(&self, host: &Host) -> PathBuf {
         self.host_dir(host).join("home")
+    }
+
+    /// The address of a host.
+    pub fn address(&self, host: &Host) -> std::net::Ipv4Addr {
+        self.net.address(host.place())
+    }
+
+    /// Where a control host accepts joins.
+    pub fn join_address(&self, host: &Host) -> String {
+        at(self.address(host), JOIN)
+    }
+
+    /// The client URL of the etcd member on a control host.
+    pub fn etcd_url(&self, host: &Host) -> String {
+        format!("https://{}", at(self.address(host), ETCD_CLIENTS))
     }
 
     /// The public API of a control host.
@@ -207,6 +224,15 @@ impl Rig {
         if let Some(process) = self.running.get_mut(&(host.clone(), daemon)) {
             process.ready();
         }
+    }
+
+    /// Hands a running daemon over to the caller, with the arguments that start it again, for example with another binary.
+    ///
+    /// # Panics
+    /// If it does not run.
+    pub fn detach(&mut self, host: &Host, daemon: Daemon) -> (Process, Vec<String>) {
+        let process = self.running.remove(&(host.clone(), daemon)).expect("the daemon runs");
+        (process, words::of(self, host, daemon).1)
     }
 
     /// `kill -9`.
