@@ -23,6 +23,7 @@ mod sim;
 mod test;
 mod tidy;
 mod up;
+mod upgrade;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -105,6 +106,8 @@ enum Verb {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
+    /// Upgrade cells from the previous release and roll them back under load, then finish the upgrade.
+    Upgrade(upgrade::Options),
     /// Keep the home of a cell that a released binary fills, for the test that later ones open it whole.
     Released {
         /// The binary of the release.
@@ -175,6 +178,7 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::Bench { args } => bench::bench(&args),
         Verb::Chaos { args } => chaos::chaos(&args),
         Verb::Cell { args } => cell::cell(&args),
+        Verb::Upgrade(options) => upgrade::upgrade(&options),
         Verb::Released { binary, release } => released::released(&binary, &release),
         Verb::HostImage { release } => {
             packages::for_hosts()?;

@@ -11,7 +11,7 @@ use steps::Stages;
 
 use super::passed::Passed;
 use super::{built, client, count, doctests};
-use crate::{cloud_image, go, host_image, house, on_debian, package, packages, qemu, run, servers, sim};
+use crate::{cloud_image, go, host_image, house, on_debian, package, packages, qemu, run, servers, sim, upgrade};
 
 /// Their test targets: those with `test = false` in a `Cargo.toml`.
 pub(super) const TARGETS: &[&str] = &[
@@ -53,6 +53,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("guests", "real guests on bad days", || tests(&["machines", "real_guest"])),
     ("distributions", "Debian cloud images as users have them, from their first boot to a login", distributions),
     ("installed", "the Debian package on hosts with systemd, as the manual says", installed),
+    ("upgrade", "rolling upgrades from the previous release and rollbacks, under load", upgrade::suite),
     ("storms", "real processes killed, held and starved under load", || tests(&["chaos"])),
     ("hosts", "a cell of many hosts that loses each part", || tests(&["rig"])),
     ("networks", "servers on three hosts, reached from outside, on bad days", || tests(&["networks"])),
@@ -183,11 +184,10 @@ fn installed() -> anyhow::Result<()> {
     host_image::build(host_image::Release::Bookworm)?;
     host_image::build(host_image::Release::Trixie)?;
     super::build()?;
-    // Of the same program: what is tried is the package, and that one replaces the other.
-    for version in ["0.1.0~1", "0.1.0~2"] {
-        package::of_tests(version)?;
-    }
-    tests(&["installed"])
+    package::current_for_tests()?;
+    // The upgrade test needs the previous release, and is part of the suite `upgrade`.
+    let only = ["test", "--workspace", "--locked", "--test", "installed", "--", "--skip", "upgrade::"];
+    count::libtest(built().args(only)).map(drop)
 }
 
 fn on_debians_kernel() -> anyhow::Result<()> {

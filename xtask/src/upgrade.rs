@@ -1,0 +1,143 @@
+//! `cargo xtask upgrade`: builds the previous release and the working tree, and runs cells that move between the two.
+//!
+//! The scenarios with fake guests are the program `upgrade` beside the tests of whole cells; [`packages`] has the one with real
+//! guests. The previous release is built from git in a temporary directory, and only its stripped binary is cached.
+
+mod packages;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+
+use crate::{house, run};
+
+/// The commit of release 0.1.0.
+const PREVIOUS_RELEASE: &str = "c1c52ec";
+const FLIPS: u32 = 10;
+
+/// The options of the command.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The git revision to upgrade from and roll back to.
+    #[arg(long, value_name = "REV", default_value = PREVIOUS_RELEASE)]
+    from: String,
+    /// How often every host moves to the other release, in the scenarios with fake guests.
+    #[arg(long, value_name = "N", default_value_t = FLIPS)]
+    flips: u32,
+    /// Use optimised builds of both releases in the scenarios with fake guests, for figures.
+    #[arg(long)]
+    release: bool,
+    /// Decides the order of restarts [default: random].
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Run one scenario [default: all].
+    #[arg(long, value_enum)]
+    only: Option<Scenario>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Scenario {
+    /// Three control hosts on etcd and four agents, with fake guests.
+    Cluster,
+    /// One machine with the embedded store, with fake guests.
+    Single,
+    /// Debian packages on hosts with systemd, with real guests and open SSH sessions.
+    Packages,
+}
+
+/// The long suite: all scenarios with the default options.
+pub(crate) fn suite() -> anyhow::Result<()> {
+    upgrade(&Options { from: PREVIOUS_RELEASE.into(), flips: FLIPS, release: false, seed: None, only: None })
+}
+
+/// Runs the chosen scenarios. One that fails does not keep the others from running.
+pub(crate) fn upgrade(options: &Options) -> anyhow::Result<()> {
+    crate::packages::for_tests()?;
+    crate::packages::for_packages()?;
+    let commit = resolve(&options.from)?;
+    let previous = previous_binary(&commit, options.release)?;
+    let mut failed = Vec::new();
+    for (scenario, name) in
+        [(Scenario::Cluster, "cluster"), (Scenario::Single, "single"), (Scenario::Packages, "packages")]
+    {
+        if options.only.is_some_and(|only| only != scenario) {
+            continue;
+        }
+        let result = match scenario {
+            Scenario::Cluster | Scenario::Single => with_fake_guests(name, &previous, options),
+            Scenario::Packages => packages::run(&previous, &commit),
+        };
+        if let Err(error) = result {
+            println!("{error:#}");
+            failed.push(name);
+        }
+    }
+    if !failed.is_empty() {
+        bail!("failed scenarios of the upgrade from {}: {}", options.from, failed.join(", "));
+    }
+    Ok(())
+}
+
+fn with_fake_guests(scenario: &str, previous: &Path, options: &Options) -> anyhow::Result<()> {
+    // The gate's compiler wrapper, so that the gate's build is reused.
+    let mut build = run::cargo(["build", "--workspace", "--bins", "--locked"]);
+    run::check(build.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"))?;
+    if options.release {
+        run::check(&mut build_mainstay(true))?;
+    }
+    let target = house::target();
+    let mut command = crate::packages::as_root(&target.join("debug/upgrade").display().to_string())?;
+    command.args(["--only", scenario, "--flips", &options.flips.to_string()]);
+    command.arg("--previous").arg(previous);
+    command.arg("--current").arg(target.join(profile_dir(options.release)).join("mainstay"));
+    command.arg("--dir").arg(target.join("upgrade"));
+    command.args(options.seed.map(|seed| format!("--seed={seed}")));
+    run::check(&mut command)
+}
+
+/// The full hash of a revision.
+fn resolve(revision: &str) -> anyhow::Result<String> {
+    let mut git = run::command("git");
+    git.args(["rev-parse", "--verify", "--end-of-options", &format!("{revision}^{{commit}}")]);
+    let hash = run::output(&mut git).with_context(|| {
+        format!("revision {revision} is not in this repository. In a shallow clone, run `git fetch --unshallow`")
+    })?;
+    Ok(hash.trim().to_owned())
+}
+
+/// The stripped binary of a commit, which is built unless it is cached.
+fn previous_binary(commit: &str, optimised: bool) -> anyhow::Result<PathBuf> {
+    let cache = house::target().join("releases").join(commit).join(profile_dir(optimised));
+    let binary = cache.join("mainstay");
+    if binary.exists() {
+        return Ok(binary);
+    }
+    println!("building {commit}; this takes several minutes, once");
+    let temporary = tempfile::Builder::new().prefix("mainstay-release-").tempdir()?;
+    let (source, target) = (temporary.path().join("source"), temporary.path().join("target"));
+    // A clone and not an archive, because the build asks git for its commit.
+    run::check(run::command("git").args(["clone", "--quiet", "--shared", "--no-checkout", "."]).arg(&source))?;
+    run::check(run::command("git").current_dir(&source).args(["checkout", "--quiet", "--detach", commit]))?;
+    let mut build = build_mainstay(optimised);
+    run::check(build.current_dir(&source).env("CARGO_TARGET_DIR", &target).env("CARGO_INCREMENTAL", "0"))?;
+
+    // An interrupted run must not leave a partial binary in the cache.
+    fs::create_dir_all(&cache)?;
+    let partial = binary.with_extension("partial");
+    run::check(
+        run::command("strip").arg("-o").arg(&partial).arg(target.join(profile_dir(optimised)).join("mainstay")),
+    )?;
+    fs::rename(&partial, &binary)?;
+    Ok(binary)
+}
+
+fn build_mainstay(optimised: bool) -> std::process::Command {
+    let mut build = run::cargo(["build", "--locked", "--package", "mainstay", "--bin", "mainstay"]);
+    build.args(optimised.then_some("--release"));
+    build
+}
+
+fn profile_dir(optimised: bool) -> &'static str {
+    if optimised { "release" } else { "debug" }
+}
