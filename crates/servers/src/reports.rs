@@ -97,7 +97,7 @@ async fn record(world: &World, view: &View, node: &str, reports: &[GuestReport])
 async fn one(world: &World, view: &View, node: &str, id: ServerId, report: &GuestReport) -> Result<bool, String> {
     let recorded = view.decide(|reader, txn| {
         let Ok((server, has_claim)) = known(reader, id) else {
-            // The node's other guests do not depend on this record. The node reports again with its next session.
+            // The node's other guests do not depend on this record. The node reports again when it reconnects.
             reader.skip_unreadable();
             return Ok(true);
         };

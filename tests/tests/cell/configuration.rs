@@ -38,6 +38,7 @@ fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
     let before = admin.create("before");
     admin.reaches(&before, "ACTIVE");
 
+    let initial = cell.operator(&["config", "get"])["revision"].clone();
     // What is not allowed is refused with what is, and nothing has changed.
     let refusals: [(&[&str], &str); 5] = [
         (&["compute.vcpu_ratio", "900"], "cannot be \"900\": it takes a ratio from 0.1 to 64"),
@@ -51,7 +52,7 @@ fn a_change_is_refused_or_applied_at_once_and_can_be_taken_back() {
         assert!(error.contains(reason), "{words:?}: {error}");
     }
     let nothing = cell.operator(&["config", "get"]);
-    assert_eq!((values(&nothing), &nothing["revision"]), (Vec::new(), &json!(0)));
+    assert_eq!((values(&nothing), &nothing["revision"]), (Vec::new(), &initial));
 
     // Applied without a restart, to those whom it concerns.
     let set = cell.operator(&["config", "set", "compute.vcpu_ratio", "2"]);
@@ -168,7 +169,7 @@ fn all_run(cell: &Cell, revision: &Value, processes: usize) {
 #[test]
 fn every_process_hears_of_a_change_and_says_what_it_runs() {
     let mut cell = Cell::start(3);
-    all_run(&cell, &json!(0), 4);
+    all_run(&cell, &cell.operator(&["config", "get"])["revision"], 4);
     let set = cell.operator(&["config", "set", "rpc.calls_max", "100", "--role", "agent"]);
     all_run(&cell, &set["revision"], 4);
     // One that was away has what holds from the start.

@@ -28,7 +28,7 @@ fn previous_format_stays_until_finish() {
     cell.run();
     cell.all_nodes_up();
     let status = cell.operator(&["upgrade", "status"]);
-    assert_eq!((&status["format"], mark_version(&cell)), (&json!(2), None));
+    assert_eq!((&status["format"], mark_version(&cell)), (&json!(2), Some(1)));
     assert!(status["next_step"].to_string().contains("mainstay upgrade finish"), "{status}");
 
     let status = cell.operator(&["upgrade", "finish"]);
