@@ -65,8 +65,15 @@ impl Sorting {
                 keys.into_iter().zip(directions).collect()
             }
         };
-        let fields = pairs.into_iter().map(|(key, direction)| sort_pair(&key, &direction));
-        fields.collect::<Result<_, _>>().map(Sort)
+        let mut fields: Vec<(Field, bool)> = Vec::new();
+        for (key, direction) in pairs {
+            let (field, ascending) = sort_pair(&key, &direction)?;
+            // A repeated key cannot change the order, and would cost a comparison for each pair of images.
+            if fields.iter().all(|(earlier, _)| *earlier != field) {
+                fields.push((field, ascending));
+            }
+        }
+        Ok(Sort(fields))
     }
 }
 
@@ -76,5 +83,16 @@ fn sort_pair(key: &str, direction: &str) -> Result<(Field, bool), Fault> {
         "asc" => Ok((field, true)),
         "desc" => Ok((field, false)),
         _ => Err(Fault::bad_request(format!("Invalid sort direction: {direction}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_sort_key_counts_once() {
+        let sorting = Sorting { keys: vec!["name".to_owned(); 1100], ..Sorting::default() };
+        assert_eq!(sorting.parse().unwrap().0, [(Field::Name, false)]);
     }
 }

@@ -23,16 +23,16 @@ api::body! {
     }
 }
 
-/// Each tag once, in their order.
-pub(super) fn distinct(asked: Vec<String>) -> Result<Vec<String>, Fault> {
+/// Each tag once, in their order. Stops at the first tag beyond the limit, so the cost is linear in the request.
+pub(super) fn distinct(asked: impl IntoIterator<Item = String>) -> Result<Vec<String>, Fault> {
     let mut tags = Vec::new();
     for tag in asked {
         if !tags.contains(&tag) {
             tags.push(tag);
         }
-    }
-    if tags.len() > TAGS_MAX {
-        return Err(Fault::bad_request(format!("The number of tags exceeded the per-server limit {TAGS_MAX}")));
+        if tags.len() > TAGS_MAX {
+            return Err(Fault::bad_request(format!("The number of tags exceeded the per-server limit {TAGS_MAX}")));
+        }
     }
     Ok(tags)
 }
@@ -165,4 +165,17 @@ pub(crate) async fn remove(
     };
     change(&cloud, &cx, &caller, &id, "DELETE /servers/{id}/tags/{tag}", take).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_tags_are_refused_without_reading_them_all() {
+        let mut tags = (0..90_000).map(|number| format!("t{number}"));
+        assert!(distinct(tags.by_ref()).is_err());
+        assert_eq!(tags.next(), Some(format!("t{}", TAGS_MAX + 1)));
+        assert_eq!(distinct(["a", "b", "a"].map(String::from)).unwrap(), ["a", "b"]);
+    }
 }
