@@ -118,6 +118,8 @@ pub struct Cell {
     pub store: Arc<StoreDisk>,
     /// What becomes of commits whose outcome is not told.
     pub doubts: Arc<Doubts>,
+    /// The data that faults have harmed.
+    pub damage: Mutex<crate::content::Damage>,
     machines: Mutex<Vec<Machine>>,
     lives: Mutex<Lives>,
     rng: Mutex<Rng>,
@@ -173,6 +175,7 @@ impl Cell {
             store: StoreDisk::new(exec),
             doubts: Arc::default(),
             machines: Mutex::new(machines.collect()),
+            damage: Mutex::default(),
             lives: Mutex::default(),
             rng: Mutex::new(Rng::new(exec.seed(), "cell")),
             exec: exec.clone(),

@@ -11,6 +11,7 @@ mod mover;
 mod operator;
 mod oracle;
 mod planner;
+mod storage;
 mod strangers;
 pub(crate) mod wanted;
 
@@ -139,6 +140,7 @@ pub async fn run(cell: Arc<Cell>, mut exited: tokio::sync::mpsc::UnboundedReceiv
     }
     world.spawn("operator", operator::run(Arc::clone(&storm)));
     world.spawn("mover", mover::run(Arc::clone(&storm)));
+    world.spawn("storage", storage::run(Arc::clone(&storm)));
     world.spawn("fencer", fencer::run(Arc::clone(&storm)));
     world.spawn("planner", planner::run(Arc::clone(&storm)));
     world.spawn("strangers", strangers::run(Arc::clone(&storm)));
@@ -294,7 +296,7 @@ fn copies_left(cell: &Cell) -> Vec<String> {
     let named: BTreeSet<Sha256> = images.flat_map(|(image, _)| image.blobs()).map(|blob| blob.hash).collect();
     for hash in &named {
         let have = holders.remove(hash).unwrap_or(0);
-        if have != wanted {
+        if have != wanted && !cell.damage.lock().destroyed.contains(hash) {
             left.push(format!("blob {hash} has {have} of {wanted} copies"));
         }
     }
@@ -312,7 +314,7 @@ pub(crate) async fn judge(cell: &Cell, oracle: &Mutex<Oracle>, restarted: bool) 
         Err(error) => return vec![format!("the store cannot be read at the end: {error}")],
     };
     let (images, bucket) = (cell.blobs.content().await, cell.blobs.in_bucket().await);
-    let files = Files { images, bucket, exports: cell.scratch.names(), restarted };
+    let files = Files { images, bucket, exports: cell.scratch.names(), restarted, damage: cell.damage.lock().clone() };
     let oracle = oracle.lock();
     view.peek(|reader| match Scene::new(reader, &cell.machine, cell.nodes(), &oracle, files) {
         Ok(scene) => invariants::check(&scene),

@@ -2,6 +2,7 @@
 
 mod acknowledged;
 mod balance;
+mod content;
 mod copies;
 pub(crate) mod elsewhere;
 mod guests;
@@ -49,6 +50,8 @@ pub struct Files {
     pub exports: Vec<String>,
     /// Whether everybody has been started since anything was asked for: some things are settled only then.
     pub restarted: bool,
+    /// The data that faults have harmed.
+    pub damage: crate::content::Damage,
 }
 
 fn all<R: Record>(reader: &Reader<'_>) -> Result<Vec<R>, DecodeError> {
@@ -84,6 +87,7 @@ pub fn check(scene: &Scene<'_>) -> Vec<String> {
         leftovers::check,
         acknowledged::check,
         balance::check,
+        content::check,
         copies::check,
         elsewhere::check,
         guests::check,

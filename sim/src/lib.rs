@@ -18,6 +18,7 @@
 
 pub mod cell;
 pub mod churn;
+pub mod content;
 pub mod epochs;
 pub mod invariants;
 pub mod ledger;

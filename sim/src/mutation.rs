@@ -12,7 +12,7 @@ use std::ops::Range;
 use planted::Bug;
 
 use crate::run::{self, Scenario};
-use crate::sweep::{self, Change, Script, trial};
+use crate::sweep::{self, Change, Data, Script, trial};
 
 /// The order of tasks in the sweep.
 const SEED: u64 = 1;
@@ -64,7 +64,12 @@ fn only_in(bug: Bug) -> Option<Script> {
         (Bug::ResumesUnasked, Change::Fence),
         (Bug::EvacuatesUnfenced, Change::Unfenced),
     ];
-    cases.into_iter().find(|(planted, _)| *planted == bug).map(|(_, change)| Script::Change(change))
+    let of_data = [(Bug::RestoresUnverified, Data::RestoreCorrupt), (Bug::IgnoresFailedCopy, Data::Drain)];
+    let mut all = cases
+        .map(|(bug, it)| (bug, Script::Change(it)))
+        .into_iter()
+        .chain(of_data.map(|(bug, it)| (bug, Script::Data(it))));
+    all.find(|(planted, _)| *planted == bug).map(|(_, script)| script)
 }
 
 /// The first plan after which something is wrong, and is not without the bug.

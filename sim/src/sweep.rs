@@ -28,7 +28,7 @@ use crate::exec::points::{Boundary, Failure};
 use crate::rng::Rng;
 
 pub use report::{Line, Table};
-pub use script::{Change, Script};
+pub use script::{Change, Data, Script};
 use trial::{Harm, Strike, Trial};
 
 /// How often an effect fails that fails for a while: more often than anything is tried before it is given up.

@@ -13,7 +13,7 @@ use crate::disk::SimDisk;
 use crate::exec::{Exec, Limits, Process};
 use crate::store::StoreDisk;
 use crate::sweep::trial::{self, Harm, Strike};
-use crate::sweep::{Change, Script};
+use crate::sweep::{Change, Data, Script};
 
 #[test]
 fn run_repeats_itself_byte_for_byte() {
@@ -65,6 +65,24 @@ fn every_change_of_a_server_does_what_it_says() {
         let trial = trial::run(script, 1, &[]);
         assert_eq!((trial.complaints, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
     }
+}
+
+#[test]
+fn every_case_about_data_keeps_the_content() {
+    for script in Script::all().filter(|script| matches!(script, Script::Data(_))) {
+        let trial = trial::run(script, 1, &[]);
+        assert_eq!((trial.complaints, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+    }
+}
+
+#[test]
+fn corrupt_backup_never_replaces_a_volume() {
+    survives_crash_at_every_boundary(Script::Data(Data::RestoreCorrupt), 10);
+}
+
+#[test]
+fn drained_volumes_keep_their_content_across_crashes() {
+    survives_crash_at_every_boundary(Script::Data(Data::Drain), 40);
 }
 
 fn survives_crash_at_every_boundary(script: Script, least: usize) {

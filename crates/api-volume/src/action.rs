@@ -258,10 +258,11 @@ pub(crate) async fn reset<S: Side>(
 ) -> Result<(), Fault> {
     let seen = cloud.volumes.read(|reader| Seen::find(reader, who, (S::SHELF, id))).await??;
     let Seen { status, volume, .. } = seen.ok_or_else(|| fault::missing(S::SHELF, id))?;
+    let loss = cloud.volumes.read(|reader| servers::content::loss(reader, &volume)).await?;
     if wanted.is_none_or(|wanted| wanted == status.word()) {
         return Ok(());
     }
-    if status == Status::Error && !volume.is_void && wanted == Some(Status::Available.word()) {
+    if status == Status::Error && !volume.is_void && loss.is_none() && wanted == Some(Status::Available.word()) {
         return change::<S>(cloud, who, id, &Change { is_well: true, ..Change::default() }).await;
     }
     let word = status.word();

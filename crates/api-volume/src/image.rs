@@ -82,7 +82,7 @@ pub(crate) async fn upload(
     let asked_for = (image, format);
     let accepted = cloud.servers.upload_volume(&call, who, volume, asked_for, asked.force.unwrap_or(false)).await;
     if let Err(error) = span.note(accepted) {
-        if let Err(error) = std::sync::Arc::new(images).delete(&viewer, image).await {
+        if let Err(error) = std::sync::Arc::new(images).withdraw(&viewer, image).await {
             tracing::warn!(%error, %image, "the record of an image that is not made is left to its owner");
         }
         return Err(fault::accept(error));

@@ -2,8 +2,6 @@
 
 use identity::Caller;
 use images::{Image, ImageId};
-use nodes::DEFAULT_ZONE;
-use placement::Node;
 pub(crate) use servers::VolumeStatus as Status;
 use store::{DecodeError, Reader};
 use volumes::{Attachment, Kind, Shelf, Volume, kind};
@@ -26,10 +24,7 @@ impl Seen {
     pub(crate) fn of(reader: &Reader<'_>, volume: Volume) -> Result<Seen, DecodeError> {
         let attachment = reader.get::<Attachment>(&volume.id)?.map(|(attachment, _)| attachment);
         let status = Status::of(reader, &volume, attachment.as_ref());
-        let node = volume.host().map(|node| reader.get::<Node>(&node)).transpose()?.flatten();
-        // Where its data is goes before what was asked for.
-        let zone = node.map(|(node, _)| node.zone).or_else(|| volume.zone.clone());
-        let zone = zone.unwrap_or_else(|| DEFAULT_ZONE.to_owned());
+        let zone = volumes::zone::of(reader, &volume)?;
         let kind = kind::of(reader, volume.kind)?;
         let is_incremental = match volume.shelf() {
             Shelf::Backups => {

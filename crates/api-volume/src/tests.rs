@@ -230,6 +230,8 @@ async fn populate(world: &World, view: &View) -> String {
     };
     let mut txn = Txn::new();
     txn.create(image.key(), image.encode());
+    let replica = images::Held { hash: images::Sha256([1; 32]), holder: "control/other".into() };
+    txn.create(replica.key(), replica.encode());
     for name in ["blue", "red", "admin"] {
         let project = Project {
             id: name.parse().unwrap(),
@@ -353,9 +355,9 @@ async fn image_stays_until_its_volumes_have_their_data() {
     delete().await.is(204);
     let left = cloud.view.read(|reader| {
         let keys = reader.range(store::KeyRange::all()).map(|(key, _)| key.to_text().into_owned());
-        keys.filter(|key| key.contains("image") && key.contains(&cloud.image)).count()
+        keys.filter(|key| key.contains("image") && key.contains(&cloud.image)).collect::<Vec<_>>()
     });
-    assert_eq!(left.await.unwrap(), 0, "nothing is left of an image");
+    assert_eq!(left.await.unwrap(), [format!("image-deleted/{}", cloud.image)], "only its tombstone is left");
 }
 
 #[tokio::test]

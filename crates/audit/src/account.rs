@@ -94,6 +94,8 @@ pub enum Kind {
     Leftover,
     /// Something that is placed on a node and is not there.
     Missing,
+    /// An image, a backup or a volume whose data cannot be read.
+    NoContent,
 }
 
 impl Kind {
@@ -108,6 +110,7 @@ impl Kind {
             Kind::Damaged => "damaged",
             Kind::Leftover => "leftover",
             Kind::Missing => "missing",
+            Kind::NoContent => "no content",
         }
     }
 
@@ -126,6 +129,9 @@ impl Kind {
                 "nothing removes it by itself: look whose it is with `mainstay node list` before removing it by hand"
             }
             Kind::Missing => "its owner can start or rebuild it if only the guest is gone; a disk that is gone is gone",
+            Kind::NoContent => {
+                "start its host, or restore the files from a copy; otherwise inform the project, and delete it"
+            }
         }
     }
 }

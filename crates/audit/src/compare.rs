@@ -102,7 +102,8 @@ impl Compare<'_> {
         for found in self.reader.all::<Volume>() {
             let (volume, _) = found?;
             if belongs(&volume) && !there.contains(&volume.id) {
-                self.volume(volume.id, Kind::Missing, "its data is placed here, and is not there");
+                let named = crate::content::describe_volume(self.reader, &volume);
+                self.volume(volume.id, Kind::Missing, &format!("its data is placed here, and is not there: {named}"));
             }
         }
         Ok(())

@@ -8,6 +8,7 @@
 //! - [`account`]: accounts, entries, findings. [`books`]: all records that say who holds what, read once.
 //! - [`capacity`], [`charged`], [`ports`]: the accounts of nodes, of quota, of networks and addresses.
 //! - [`mod@compare`]: what a node says is on it, or in a pool, beside what is placed there.
+//! - [`content`]: the images, backups and volumes whose data has no replica.
 //!
 //! Deliberately absent: the store's commits, RPC, time; any index, so that whoever has the entries can hold an audit.
 
@@ -16,6 +17,7 @@ mod books;
 mod capacity;
 mod charged;
 mod compare;
+pub mod content;
 mod ports;
 #[cfg(test)]
 mod tests;

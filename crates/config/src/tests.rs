@@ -343,7 +343,7 @@ fn refused_keys_travel_with_the_configuration() {
         desk.join(&join, false).await.unwrap();
         let by = "operator/admin".to_owned();
         let removal = members::Removal { role: pki::Role::Agent, name: "n1".into(), by, force: false };
-        desk.remove(&removal, |_| Vec::new()).await.unwrap();
+        desk.remove(&removal, |_| members::Holdings::default()).await.unwrap();
         let after = source.next().await;
         assert!(after.revision > before.revision && after.values == before.values);
         let told = crate::wire::decode(&crate::wire::encode(&after)).unwrap();

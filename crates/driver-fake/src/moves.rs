@@ -66,6 +66,7 @@ impl FakeMachine {
         }
         moves.sent.insert((node.to_owned(), guest), to.node.clone());
         drop(moves);
+        self.send_volumes((node, &to.node), &to.volumes)?;
         run.map_or(Ok(()), |run| self.set(node, guest, Some(Observed::Paused(run))))
     }
 

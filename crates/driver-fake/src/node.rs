@@ -71,9 +71,9 @@ impl FakeDriver {
     }
 
     /// Writes a volume as an image.
-    fn export(&self, format: ImageFormat, into: &Path) -> Result<(), DriverError> {
+    fn export(&self, format: ImageFormat, version: u64, into: &Path) -> Result<(), DriverError> {
         let content = match format {
-            ImageFormat::Qcow2 => qcow2::empty(qcow2::EMPTY_DISK_BYTES),
+            ImageFormat::Qcow2 => qcow2::with_version(version),
             ImageFormat::Raw | ImageFormat::Iso => vec![0; RAW_DISK_BYTES],
             ImageFormat::Vmdk | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
                 return Err(DriverError::Refused("pretended volumes become raw and qcow2 images only".into()));
@@ -339,7 +339,7 @@ impl Driver for FakeDriver {
     ) -> Result<(), DriverError> {
         let told = self.machine.suffer(Operation::Export).await?;
         self.machine.has_data(&self.node, volume)?;
-        self.export(format, into).and(told)
+        self.export(format, self.machine.content(&self.node, volume).unwrap_or(0), into).and(told)
     }
 
     async fn export_unmade(
@@ -351,7 +351,7 @@ impl Driver for FakeDriver {
     ) -> Result<(), DriverError> {
         let told = self.machine.suffer(Operation::Export).await?;
         self.content(volume, images).await?;
-        self.export(format, into).and(told)
+        self.export(format, 0, into).and(told)
     }
 
     fn learn_key(&self, volume: VolumeId, key: &str) -> Result<(), DriverError> {

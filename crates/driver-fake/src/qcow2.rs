@@ -28,3 +28,10 @@ pub(crate) fn empty(disk_bytes: u64) -> Vec<u8> {
     (0..4).for_each(|cluster| put(2 * CLUSTER + 2 * cluster, &1u16.to_be_bytes()));
     file
 }
+
+/// An empty disk whose bytes differ for each content version. The version is in the unused end of the header's cluster.
+pub(crate) fn with_version(version: u64) -> Vec<u8> {
+    let mut file = empty(EMPTY_DISK_BYTES);
+    file[CLUSTER - 8..CLUSTER].copy_from_slice(&version.to_be_bytes());
+    file
+}

@@ -3,13 +3,13 @@
 //! In a directory they have a file of their own. Each of its lines, `NODE VOLUME GIB GUEST…`, is all that the node has of the volume
 //! from then on; without data that is nothing. A pool, which all nodes reach, has a name there as nodes have: `pool/NAME`. Behind the guest
 //! that has a volume in it stands the number of its attachment, as `turn/NUMBER`. Behind a volume that its node lends to another stands the
-//! key of the loan, as `key/KEY`.
+//! key of the loan, as `key/KEY`. The version of its content is `content/NUMBER`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
-use driver::{Data, DriverError, GuestId, Loan, Volume, VolumeId};
+use driver::{Data, DriverError, GuestId, Loan, Observed, Volume, VolumeId};
 
 use crate::file::{self, Book};
 use crate::machine::{FakeMachine, run_of};
@@ -24,11 +24,14 @@ struct Kept {
     turn: u64,
     /// The key of the loan to another node; empty: it is not lent.
     key: String,
+    /// The version of the data. 0: no guest has written to it.
+    content: u64,
 }
 
 const POOL: &str = "pool/";
 const TURN: &str = "turn/";
 const KEY: &str = "key/";
+const CONTENT: &str = "content/";
 
 /// Where a volume is kept that a guest of `node` has.
 fn place_of(node: &str, volume: &Volume) -> String {
@@ -51,6 +54,12 @@ pub(crate) struct Volumes {
     keys: BTreeMap<VolumeId, String>,
     /// Volumes that two guests could write to at once, and which.
     two_writers: BTreeMap<VolumeId, BTreeSet<GuestId>>,
+    /// The content that each volume must have: that of the last write, or of the volume that it was copied from.
+    acknowledged: BTreeMap<VolumeId, u64>,
+    /// The number of writes so far.
+    writes: u64,
+    /// Volumes that a guest used with other content than the acknowledged one.
+    stale: BTreeSet<VolumeId>,
 }
 
 impl Volumes {
@@ -113,7 +122,9 @@ fn line(to: &mut String, node: &str, volume: VolumeId, kept: &Kept) {
     let guests: String = kept.guests.iter().map(|guest| format!(" {guest}")).collect();
     let turn = if kept.turn > 0 { format!(" {TURN}{}", kept.turn) } else { String::new() };
     let key = if kept.key.is_empty() { String::new() } else { format!(" {KEY}{}", kept.key) };
-    writeln!(to, "{node} {volume} {}{guests}{turn}{key}", kept.gib).expect("writing to a String does not fail");
+    let content = if kept.content > 0 { format!(" {CONTENT}{}", kept.content) } else { String::new() };
+    writeln!(to, "{node} {volume} {}{guests}{turn}{key}{content}", kept.gib)
+        .expect("writing to a String does not fail");
 }
 
 fn parse(line: &str) -> Option<(String, VolumeId, Kept)> {
@@ -123,7 +134,8 @@ fn parse(line: &str) -> Option<(String, VolumeId, Kept)> {
     let turn = words.iter().find_map(|word| word.strip_prefix(TURN)?.parse().ok()).unwrap_or(0);
     let key = words.iter().find_map(|word| word.strip_prefix(KEY)).unwrap_or_default().to_owned();
     let guests = words.iter().filter_map(|guest| guest.parse().ok()).collect();
-    Some((node.to_owned(), volume, Kept { gib, guests, turn, key }))
+    let content = words.iter().find_map(|word| word.strip_prefix(CONTENT)?.parse().ok()).unwrap_or(0);
+    Some((node.to_owned(), volume, Kept { gib, guests, turn, key, content }))
 }
 
 impl FakeMachine {
@@ -193,11 +205,17 @@ impl FakeMachine {
     }
 
     pub(crate) fn attach(&self, node: &str, guest: GuestId, volume: &Volume) -> Result<(), DriverError> {
+        // Of nodes on other machines it knows nothing.
+        if volume.lender.as_ref().is_some_and(|lender| !self.has_node(&lender.node)) {
+            return Ok(());
+        }
         if self.is_taken(node, volume) {
             return Err(DriverError::Refused(format!("another guest has got the volume {} meanwhile", volume.id)));
         }
         {
             let place = place_of(node, volume);
+            let is_arriving =
+                self.volumes.lock().kept.get(&volume.id).is_some_and(|all| all.values().any(|it| it.gib > 0));
             let mut volumes = self.volumes.lock();
             if volume.encryption.is_some() && !volumes.keys.contains_key(&volume.id) {
                 return Err(DriverError::Refused(format!("the key of the volume {} was not told", volume.id)));
@@ -221,6 +239,11 @@ impl FakeMachine {
                     return Err(DriverError::Refused(reason));
                 }
                 kept.gib = volume.gib;
+                kept.content = volume.copy_of.map_or(0, |source| volumes.get(&place, source).content);
+                // Its owner has asked for this content. The empty disk of an arriving guest is filled later.
+                if !is_arriving && (volume.image.is_some() || volume.copy_of.is_some()) {
+                    volumes.acknowledged.insert(volume.id, kept.content);
+                }
             }
             kept.guests.insert(guest);
             volumes.set(&place, volume.id, kept)?;
@@ -270,11 +293,76 @@ impl FakeMachine {
     }
 
     pub(crate) fn copy(&self, node: &str, from: &Data, to: &Volume) -> Result<(), DriverError> {
-        self.has_data(node, from)?;
-        let place = place(node, to.pool.as_ref());
+        let source = to.lender.as_ref().map_or(node, |lender| &lender.node);
+        // Of nodes on other machines it knows nothing.
+        let is_known = self.has_node(source);
+        if is_known {
+            self.has_data(source, from)?;
+        }
+        let (there, here) = (place(source, from.pool.as_ref()), place(node, to.pool.as_ref()));
         let mut volumes = self.volumes.lock();
-        let kept = volumes.get(&place, to.id);
-        volumes.set(&place, to.id, Kept { gib: to.gib, ..kept })
+        let (original, kept) = (volumes.get(&there, from.volume), volumes.get(&here, to.id));
+        if is_known && to.lender.as_ref().is_some_and(|lender| lender.key != original.key) {
+            return Err(DriverError::Refused(format!("{source} does not export the volume {}", to.id)));
+        }
+        if from.volume != to.id {
+            volumes.acknowledged.insert(to.id, original.content);
+        }
+        volumes.set(&here, to.id, Kept { gib: to.gib, content: original.content, ..kept })
+    }
+
+    /// The data of volumes that migrate with their guest reaches the node `to`.
+    pub(crate) fn send_volumes(&self, (from, to): (&str, &str), carried: &[VolumeId]) -> Result<(), DriverError> {
+        let mut volumes = self.volumes.lock();
+        for volume in carried {
+            let (Kept { gib, content, .. }, kept) = (volumes.get(from, *volume), volumes.get(to, *volume));
+            if gib == 0 {
+                return Err(DriverError::Refused(format!("the data of the volume {volume} is not on this node")));
+            }
+            if kept.gib > 0 {
+                volumes.set(to, *volume, Kept { content, ..kept })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `guest` writes to `volume`, if it runs and has it. The write is acknowledged.
+    pub fn write_volume(&self, guest: GuestId, volume: VolumeId) {
+        let nodes = self.nodes_of(guest).into_iter();
+        let Some((node, _)) = nodes.into_iter().find(|(_, seen)| matches!(seen, Observed::Running(_))) else { return };
+        let mut volumes = self.volumes.lock();
+        let Some((_, place)) = volumes.of(&node, guest).into_iter().find(|(id, _)| *id == volume) else { return };
+        let kept = volumes.get(&place, volume);
+        if kept.content != volumes.acknowledged.get(&volume).copied().unwrap_or(0) {
+            volumes.stale.insert(volume);
+        }
+        volumes.writes += 1;
+        let content = volumes.writes;
+        volumes.acknowledged.insert(volume, content);
+        volumes.put(&place, volume, Kept { content, ..kept });
+    }
+
+    /// The content of a volume on a node or in a pool, if it has data there.
+    pub fn content(&self, node: &str, Data { volume, pool }: &Data) -> Option<u64> {
+        Some(self.volumes.lock().get(&place(node, pool.as_ref()), *volume)).filter(|it| it.gib > 0).map(|it| it.content)
+    }
+
+    /// The content that `volume` must have. 0: no write to it was acknowledged.
+    pub fn acknowledged(&self, volume: VolumeId) -> u64 {
+        self.volumes.lock().acknowledged.get(&volume).copied().unwrap_or(0)
+    }
+
+    /// The volumes that a guest has used without their acknowledged content.
+    pub fn stale_volumes(&self) -> Vec<VolumeId> {
+        self.volumes.lock().stale.iter().copied().collect()
+    }
+
+    /// The disk of `node` loses its volumes. Returns them.
+    pub fn lose_volumes(&self, node: &str) -> Vec<VolumeId> {
+        let lost: Vec<VolumeId> = self.volumes(node).into_keys().collect();
+        let mut volumes = self.volumes.lock();
+        lost.iter().for_each(|volume| volumes.put(node, *volume, Kept::default()));
+        lost
     }
 
     pub(crate) fn erase(&self, node: &str, Data { volume, pool }: &Data) -> Result<(), DriverError> {

@@ -15,6 +15,7 @@ use driver::{Arrival, DriverError, GuestId, GuestSpec, Power, Reception, Volume}
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::cpu::Cpu;
 use crate::drive::Drive;
 use crate::guests::Guests;
 use crate::hardware::{self, Kept};
@@ -31,6 +32,8 @@ pub(crate) const NVRAM: &str = "nvram";
 /// How QEMU calls the state of a guest whose memory has not all come.
 pub(crate) const INCOMING: &str = "inmigrate";
 const ARRIVING: &str = "arriving.json";
+/// The member of the described hardware that has the CPU.
+const CPU: &str = "cpu";
 const CREDENTIALS: &str = "arrival";
 const LISTENER: &str = "arrival";
 /// Memory of a process that only receives disks.
@@ -72,11 +75,14 @@ pub(crate) fn hardware_of(arrival: &Arrival) -> Result<Option<Kept>, DriverError
 }
 
 impl Guests {
-    pub(crate) fn hardware(&self, guest: GuestId) -> Result<String, DriverError> {
-        let kept = Kept::read(&self.layout.guest(guest))?;
-        Ok(kept
-            .map(|kept| serde_json::to_string(&kept).expect("texts and numbers have a JSON form"))
-            .unwrap_or_default())
+    /// The guest's hardware, with its present CPU if it runs. Release 0.1.0 ignores the CPU.
+    pub(crate) async fn hardware(self: &Arc<Self>, guest: GuestId) -> Result<String, DriverError> {
+        let Some(kept) = Kept::read(&self.layout.guest(guest))? else { return Ok(String::new()) };
+        let mut described = json!(kept);
+        if let Some(running) = self.look(guest).await? {
+            described[CPU] = json!(running.cpu().await?);
+        }
+        Ok(described.to_string())
     }
 
     fn arriving(&self, guest: GuestId) -> Result<Option<Arriving>, DriverError> {
@@ -109,6 +115,11 @@ impl Guests {
         };
         if arrival.key.is_empty() {
             return note(0, 0);
+        }
+        if arrival.power != Power::Off {
+            let described = serde_json::from_str::<Value>(&arrival.hardware).unwrap_or_default();
+            running.check_cpu(Cpu::deserialize(&described[CPU]).ok().as_ref()).await?;
+            self.register_clients(spec).await?;
         }
         let user = dir.record()?.map(|record| record.uid).filter(|_| self.root);
         running

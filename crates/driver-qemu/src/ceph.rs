@@ -7,7 +7,7 @@
 //! attachment. Whoever comes with a higher one notes it first, then has the cluster refuse everybody else who has the image open, and opens
 //! it last. Whoever opens it for a guest that had it before looks at the number after that. So one of two who come at once sees the other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -77,6 +77,17 @@ struct Info {
 }
 
 #[derive(Deserialize)]
+struct Usage {
+    /// The image and each of its snapshots.
+    images: Vec<Used>,
+}
+
+#[derive(Deserialize)]
+struct Used {
+    used_size: u64,
+}
+
+#[derive(Deserialize)]
 struct Pool {
     pool_name: String,
     /// With commas between them.
@@ -90,6 +101,12 @@ pub(crate) fn image(pool: &str, volume: VolumeId) -> String {
 
 fn name(volume: VolumeId) -> String {
     format!("{VOLUME}{volume}")
+}
+
+/// The metadata key of a registered client. It names the image, because copies inherit metadata and must not fence the
+/// clients of their original.
+fn client_key(image: &str, name: &str) -> String {
+    format!("mainstay.client.{image}.{name}")
 }
 
 /// Where it is while it is being made.
@@ -200,15 +217,55 @@ impl Ceph {
         if now.number > number || (now.number == number && now.is_alone) {
             return Ok(now.number == number);
         }
+        // Before any write: that would break a dead holder's lock, and blocklist it for Ceph's default of one hour only.
+        self.fence(image).await?;
         self.note(image, &format!("{number}{TAKING}")).await?;
-        for client in self.clients(image).await? {
-            tracing::warn!(image, client, "a volume is taken from whoever had it before");
-            let shut_out = ["osd", "blocklist", "add", &client, SHUT_OUT_SECONDS];
-            let done = run("ceph", &self.whole(&["--connect-timeout", "30"], &shut_out)).await?;
-            done.map_err(|refusal| refusal.because("cannot take the volume from whoever had it before"))?;
+        // Again, for a client that opened the image before it could see the new number.
+        for key in self.fence(image).await? {
+            self.remove_metadata(image, &key).await?;
         }
         self.note(image, &number.to_string()).await?;
         Ok(true)
+    }
+
+    /// Blocklists every client of an image: watchers, lock holders and registered ones. Returns the keys of the last.
+    async fn fence(&self, image: &str) -> Result<Vec<String>, DriverError> {
+        let listed = self.rbd(&["image-meta", "list", "--format", "json", image]).await?;
+        let listed = listed.map_err(|refusal| refusal.because("cannot list the clients of the volume"))?;
+        let mut registered: BTreeMap<String, String> =
+            if listed.trim().is_empty() { BTreeMap::new() } else { read(&listed)? };
+        registered.retain(|key, _| key.starts_with(&client_key(image, "")));
+        let mut clients: BTreeSet<String> = self.clients(image).await?.into_iter().collect();
+        clients.extend(registered.values().flat_map(|addresses| addresses.split_whitespace()).map(str::to_owned));
+        for client in clients {
+            tracing::warn!(image, client, "fencing a previous client of a volume");
+            let blocklist = ["osd", "blocklist", "add", &client, SHUT_OUT_SECONDS];
+            let done = run("ceph", &self.whole(&["--connect-timeout", "30"], &blocklist)).await?;
+            done.map_err(|refusal| refusal.because("cannot fence the previous client of the volume"))?;
+        }
+        Ok(registered.into_keys().collect())
+    }
+
+    /// Stores the addresses of the present clients of an image under `name`.
+    pub(crate) async fn register(&self, image: &str, name: &str) -> Result<(), DriverError> {
+        let addresses = self.clients(image).await?.join(" ");
+        let done = self.rbd(&["image-meta", "set", image, &client_key(image, name), &addresses]).await?;
+        done.map(drop).map_err(|refusal| refusal.because("cannot register the client of the volume"))
+    }
+
+    pub(crate) async fn unregister(&self, image: &str, name: &str) -> Result<(), DriverError> {
+        self.remove_metadata(image, &client_key(image, name)).await
+    }
+
+    async fn remove_metadata(&self, image: &str, key: &str) -> Result<(), DriverError> {
+        self.ensure("cannot unregister a client of the volume", NOT_FOUND, &["image-meta", "remove", image, key]).await
+    }
+
+    /// An upper bound of the bytes that have been written to an image.
+    pub(crate) async fn used_bytes(&self, image: &str) -> Result<u64, DriverError> {
+        let listed = self.rbd(&["du", "--format", "json", image]).await?;
+        let usage: Usage = read(&listed.map_err(|refusal| refusal.because("cannot measure the volume"))?)?;
+        Ok(usage.images.iter().map(|it| it.used_size).sum())
     }
 
     async fn note(&self, image: &str, turn: &str) -> Result<(), DriverError> {

@@ -144,7 +144,7 @@ impl Drive {
             Source::Lent(lender) => vec![
                 json!({
                     "driver": "nbd", "node-name": file, "export": LENT_AS, "discard": "unmap",
-                    "server": {"type": "inet", "host": lender.host, "port": lender.port.to_string()},
+                    "server": {"type": "inet", "host": lender.host, "port": lender.port.to_string(), "keep-alive": true},
                     "tls-creds": self.credentials(), "reconnect-delay": WAIT, "open-timeout": WAIT_AT_START,
                 }),
                 json!({"driver": "raw", "node-name": data, "file": file, "discard": "unmap"}),

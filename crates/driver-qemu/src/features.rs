@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::accel::Accel;
 use crate::disk::{Tools, missing};
-use crate::hardware::{has_uefi, model};
+use crate::hardware::{OWN, has_uefi, model};
 use crate::layout::failed;
 use crate::qmp::{self, Line};
 
@@ -115,7 +115,10 @@ pub(crate) async fn ask(
     if has_uefi() {
         traits.insert("COMPUTE_FIRMWARE_UEFI".to_owned());
     }
-    traits.extend(abilities(&shown(tools, accel, processor).await?));
+    // QEMU describes a named model completely, also where the host lacks some of its features.
+    let (modelled, own) = futures_util::future::join(shown(tools, accel, processor), shown(tools, accel, OWN)).await;
+    let possible: BTreeSet<String> = abilities(&own?).collect();
+    traits.extend(abilities(&modelled?).filter(|name| possible.contains(name)));
     traits.extend(storage(disks).map(str::to_owned));
     Ok(traits)
 }

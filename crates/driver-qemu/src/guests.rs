@@ -53,6 +53,8 @@ pub(crate) struct Guests {
     pub(crate) version: (u64, u64, u64),
     pub(crate) sending: Sending,
     pub(crate) root: bool,
+    /// The sum of all reservations of disk space.
+    pub(crate) reserved_bytes: std::sync::atomic::AtomicU64,
     running: parking_lot::Mutex<BTreeMap<GuestId, Arc<Running>>>,
     reports: parking_lot::Mutex<Reports>,
     features: parking_lot::Mutex<BTreeSet<String>>,
@@ -113,6 +115,7 @@ impl Guests {
             version,
             sending: Sending::default(),
             root,
+            reserved_bytes: 0.into(),
             running: parking_lot::Mutex::default(),
             reports: parking_lot::Mutex::default(),
             features: parking_lot::Mutex::default(),
@@ -434,6 +437,7 @@ impl Guests {
         self.sending.forget(guest);
         let dir = self.layout.guest(guest);
         for volume in Kept::read(&dir)?.map_or(Vec::new(), |kept| kept.volumes()) {
+            self.unregister_client(guest, volume).await;
             self.layout.forget_elsewhere(volume)?;
         }
         for port in dir.record()?.map_or(Vec::new(), |record| record.ports) {
@@ -478,12 +482,16 @@ impl Guests {
         if !disk.exists() {
             return Err(DriverError::Failed("the guest has no disk on this node".into()));
         }
-        let Some(running) = self.look(guest).await? else {
-            return self.tools.flatten(&disk, into).await;
-        };
-        let bytes = self.tools.virtual_bytes(&disk).await?;
-        self.tools.create_empty(into, bytes).await?;
-        running.export("disk", into).await
+        let extent = self.tools.extent(&disk).await?;
+        let _space = self.reserve_export(extent, (driver::ImageFormat::Qcow2, 1))?;
+        match self.look(guest).await? {
+            Some(running) => {
+                self.tools.create_empty(into, extent.virtual_bytes).await?;
+                running.export("disk", into).await?;
+            }
+            None => self.tools.flatten(&disk, into).await?,
+        }
+        crate::space::check_exported(into)
     }
 }
 

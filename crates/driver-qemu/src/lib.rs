@@ -27,9 +27,11 @@ mod arrive;
 mod cards;
 mod care;
 mod ceph;
+mod ceph_clients;
 mod cgroup;
 mod console;
 mod convert;
+mod cpu;
 mod disk;
 mod drive;
 mod elsewhere;
@@ -42,6 +44,7 @@ mod host;
 mod images;
 mod inside;
 mod iso;
+mod keepalive;
 mod launch;
 mod layout;
 mod lend;
@@ -62,6 +65,7 @@ mod send;
 mod share;
 mod sleep;
 mod smbios;
+mod space;
 mod start;
 mod tail;
 #[cfg(test)]
@@ -69,6 +73,7 @@ mod tests_support;
 mod tls;
 mod volume_copies;
 mod volume_data;
+mod volume_migration;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -236,7 +241,7 @@ impl Driver for QemuDriver {
     }
 
     async fn hardware(&self, guest: GuestId) -> Result<String, DriverError> {
-        self.guests.hardware(guest)
+        self.guests.hardware(guest).await
     }
 
     async fn reception(&self, guest: GuestId) -> Result<Reception, DriverError> {

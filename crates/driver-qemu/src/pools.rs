@@ -20,6 +20,7 @@ use crate::hardware::Kept;
 use crate::layout::failed;
 use crate::plug::unsure;
 use crate::running::Running;
+use crate::space::Extent;
 use crate::volume_copies::conversion;
 use crate::volume_data::bytes_of;
 
@@ -161,8 +162,23 @@ impl Guests {
         let words = ["convert", "-q", "-f", "qcow2", "-O", "raw"].map(str::to_owned).to_vec();
         let (file, image_there) = (self.layout.volume_disk(from), ceph.address(&fresh));
         self.tools.image_tool("cannot write the volume to its pool", words, &[&file, &image_there]).await?;
+        self.tools.compare(&file, &image_there).await?;
         ceph.grow(&fresh, to.gib).await?;
         ceph.finish(&image).await
+    }
+
+    /// Writes a detached volume in `pool` to the qcow2 file `into`, and compares both.
+    pub(crate) async fn bring_from_pool(&self, volume: VolumeId, pool: &str, into: &Path) -> Result<(), DriverError> {
+        let _space = self.reserve("the volume", self.extent_in_pool(volume, pool).await?.used_bytes)?;
+        self.export_from_pool(volume, pool, ImageFormat::Qcow2, into).await?;
+        self.tools.compare(into, &self.ceph()?.address(&image(pool, volume))).await
+    }
+
+    pub(crate) async fn extent_in_pool(&self, volume: VolumeId, pool: &str) -> Result<Extent, DriverError> {
+        let (ceph, image) = (self.ceph()?, image(pool, volume));
+        let missing = || DriverError::Refused(format!("the volume {volume} is not in the pool {pool}"));
+        let virtual_bytes = ceph.bytes(&image).await?.ok_or_else(missing)?;
+        Ok(Extent { used_bytes: ceph.used_bytes(&image).await?.min(virtual_bytes), virtual_bytes })
     }
 
     /// Writes a volume in `pool`, as it is at one moment, as one file to `into`.
@@ -228,18 +244,24 @@ impl Guests {
         let kept = Kept::read(&self.layout.guest(guest))?;
         for volume in kept.map_or(Vec::new(), |kept| kept.volumes()) {
             if let Some(by) = self.layout.elsewhere(volume)? {
-                self.confirm(running, volume, &by).await?;
+                self.confirm((guest, running), volume, &by).await?;
             }
         }
         Ok(())
     }
 
-    /// Makes sure that a volume which QEMU has opened is the guest's own, before that gets at it. QEMU locks it for that: who takes it later
-    /// finds the lock, also if this node is cut off from the pool by then.
-    pub(crate) async fn confirm(&self, running: &Running, volume: VolumeId, by: &Elsewhere) -> Result<(), DriverError> {
+    /// Makes sure that a volume which QEMU has opened is the guest's own, before that gets at it. QEMU's address is registered first, and
+    /// it takes the lock: a later attachment fences it by either, also if this node is partitioned from the pool by then.
+    pub(crate) async fn confirm(
+        &self,
+        (guest, running): (GuestId, &Running),
+        volume: VolumeId,
+        by: &Elsewhere,
+    ) -> Result<(), DriverError> {
         let Place::Pool(pool) = &by.place else { return Ok(()) };
         // A guest that only reads takes no lock, and harms nobody.
         if !self.layout.is_read_only(volume) {
+            self.register_client(guest, volume, pool).await?;
             let (top, bytes) = running.size(Drive(volume)).await?;
             // Of the same size: nothing changes, and it cannot be done without the lock.
             let locked = running.tell("block_resize", json!({"node-name": top, "size": bytes})).await;

@@ -40,6 +40,9 @@ impl Guests {
             return if is_asleep(&dir) { Ok(()) } else { Err(DriverError::Refused("the guest does not run".into())) };
         };
         if !is_asleep(&dir) {
+            let size = running.tell("query-memory-size-summary", Value::Null).await;
+            let size = size.map_err(|error| unsure("cannot suspend the guest", error))?;
+            let _space = self.reserve("the server's memory", size["base-memory"].as_u64().unwrap_or(0))?;
             let written = self.write_memory(&dir, &running).await;
             if written.is_err() {
                 forget(&dir.join(MEMORY).with_extension("new"))?;

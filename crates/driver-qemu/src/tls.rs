@@ -14,8 +14,9 @@ use crate::layout::{failed, write_whole};
 
 const DIR: &str = "tls";
 const USER: &str = "mainstay";
-/// GnuTLS would choose the cipher that costs most where processors can do AES.
-const PRIORITY: &str = "NORMAL:-CHACHA20-POLY1305";
+/// AES-GCM with TLS 1.2. Under TLS 1.3, GnuTLS changes an AES key after 2^24 records, about 64 GB of guest memory. That is not
+/// thread-safe, and crashes a QEMU whose other thread reads the return path. A peer that also offers TLS 1.3 negotiates this.
+const PRIORITY: &str = "NORMAL:-VERS-ALL:+VERS-TLS1.2:-CIPHER-ALL:+AES-256-GCM:+AES-128-GCM";
 /// The group ffdhe2048 of RFC 7919. QEMU would look for one of its own for a second, at each start.
 const GROUP: &str = "-----BEGIN DH PARAMETERS-----
 MIIBCAKCAQEA//////////+t+FRYortKmq/cViAnPTzx2LnFg84tNpWp4TZBFGQz

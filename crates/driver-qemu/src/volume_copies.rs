@@ -17,6 +17,7 @@ use crate::drive::Drive;
 use crate::guests::Guests;
 use crate::layout::failed;
 use crate::plug::Plugged;
+use crate::space::check_exported;
 use crate::volume_data::{bytes_of, lost};
 
 /// The program that copies files.
@@ -29,6 +30,9 @@ impl Guests {
         from: &Data,
         to: &Volume,
     ) -> Result<(), DriverError> {
+        if let Some(source) = &to.lender {
+            return self.receive_volume(to.id, source).await;
+        }
         match (&from.pool, &to.pool) {
             (Some(there), Some(pool)) => return self.copy_in_pool((there, from.volume), to, pool).await,
             (None, Some(pool)) => return self.bring_to_pool(from.volume, to, pool).await,
@@ -44,7 +48,7 @@ impl Guests {
         let (fresh, bytes) = (path.with_extension("new"), bytes_of(to.gib)?);
         std::fs::create_dir_all(self.layout.volume(to.id)).map_err(cannot)?;
         match &from.pool {
-            Some(pool) => self.export_from_pool(from.volume, pool, ImageFormat::Qcow2, &fresh).await?,
+            Some(pool) => self.bring_from_pool(from.volume, pool, &fresh).await?,
             None => self.write_volume(guest, from.volume, &fresh).await?,
         }
         if self.tools.volume_bytes(&fresh).await? < bytes {
@@ -63,9 +67,16 @@ impl Guests {
     ) -> Result<(), DriverError> {
         let volume = data.volume;
         if let Some(pool) = &data.pool {
-            return self.export_from_pool(volume, pool, format, into).await;
+            let _space = self.reserve_export(self.extent_in_pool(volume, pool).await?, (format, 1))?;
+            self.export_from_pool(volume, pool, format, into).await?;
+        } else {
+            let disk =
+                Some(self.layout.volume_disk(volume)).filter(|disk| disk.exists()).ok_or_else(|| lost(volume))?;
+            let copies = 1 + u64::from(conversion(format).is_some());
+            let _space = self.reserve_export(self.tools.extent(&disk).await?, (format, copies))?;
+            self.export_as(format, into, async |copy| self.write_volume(guest, volume, copy).await).await?;
         }
-        self.export_as(format, into, async |copy| self.write_volume(guest, volume, copy).await).await
+        check_exported(into)
     }
 
     pub(crate) async fn export_unmade(

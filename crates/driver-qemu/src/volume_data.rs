@@ -36,6 +36,7 @@ impl Guests {
     /// Makes the data of a volume that has none yet, and refuses one that should have some and has not.
     pub(crate) async fn ensure_data(&self, volume: &Volume, images: &dyn ImageSource) -> Result<(), DriverError> {
         if volume.lender.is_some() {
+            self.expect_silent_peers();
             return self.layout.keep_elsewhere(volume);
         }
         if let Some(pool) = &volume.pool {
@@ -70,6 +71,13 @@ impl Guests {
         File::open(self.layout.volumes()).and_then(|dir| dir.sync_all()).map_err(cannot)
     }
 
+    /// Called before an NBD connection is opened. Only a node with its own networks manages its host's network settings.
+    pub(crate) fn expect_silent_peers(&self) {
+        if self.net.serves_metadata() {
+            crate::keepalive::shorten_idle_time();
+        }
+    }
+
     /// Encrypts what a new volume starts with, which is in the qcow2 file `path`, if it is to be.
     pub(crate) async fn seal(&self, volume: &Volume, path: &Path, is_empty: bool) -> Result<(), DriverError> {
         let Some(how) = volume.encryption.filter(|how| how.seals) else { return Ok(()) };
@@ -79,6 +87,7 @@ impl Guests {
     /// Makes sure that the data of a volume is whole, as large as described, and has its limits beside it. No guest has it.
     pub(crate) async fn check_data(&self, volume: &Volume) -> Result<(), DriverError> {
         if volume.lender.is_some() {
+            self.expect_silent_peers();
             self.layout.keep_elsewhere(volume)?;
             return self.layout.keep_volume_limits(volume);
         }

@@ -75,7 +75,10 @@ impl Guests {
         volume: VolumeId,
         grace: Option<Duration>,
     ) -> Result<(), DriverError> {
-        let Some(running) = self.look(guest).await? else { return self.forget(guest, volume) };
+        let Some(running) = self.look(guest).await? else {
+            self.unregister_client(guest, volume).await;
+            return self.forget(guest, volume);
+        };
         let _alone = running.plugging.lock().await;
         let drive = Drive(volume);
         match (running.plugged(drive).await?, grace) {
@@ -95,6 +98,7 @@ impl Guests {
             }
         }
         running.close(drive).await?;
+        self.unregister_client(guest, volume).await;
         self.forget(guest, volume)
     }
 
@@ -183,7 +187,7 @@ impl Guests {
                 .open(Drive(volume), data, Terms { secret, limits, is_read_only: self.layout.is_read_only(volume) })
                 .await?;
             if let Some(by) = &by {
-                self.confirm(running, volume, by).await?;
+                self.confirm((guest, running), volume, by).await?;
             }
             running.insert(Drive(volume), &place).await
         };

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 pub use node_spec::{
-    Arrival, Beyond, CEPH, CONTENTS_MAX, Data, Departure, Direction, DiskChange, Documents, ENCRYPTION, Encryption,
-    FloatingAddress, Found, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware, ImageFormat, ImageRef, Lender,
-    Loan, Move, NetworkId, NetworkSpec, NetworkState, Nic, Observed, Place, PortId, PortState, Power, Progress,
-    Protocol, Reception, Refit, Remote, Revised, RouterBeyond, RouterState, Rule, Run, Stand, Stock, Subnet, Underlay,
-    Volume, VolumeId, Wish, across, content_path, hardware, network, port, router,
+    Arrival, Beyond, CEPH, CONTENTS_MAX, Data, Departure, Direction, DiskChange, Documents, ENCRYPTION,
+    EXPORT_BYTES_MAX, Encryption, FloatingAddress, Found, Gateway, GroupId, GroupState, GuestId, GuestSpec, Hardware,
+    ImageFormat, ImageRef, Lender, Loan, Move, NetworkId, NetworkSpec, NetworkState, Nic, Observed, Place, PortId,
+    PortState, Power, Progress, Protocol, Reception, Refit, Remote, Revised, RouterBeyond, RouterState, Rule, Run,
+    Stand, Stock, Subnet, Underlay, Volume, VolumeId, Wish, across, content_path, hardware, network, port, router,
 };
 
 /// Why a run ended.

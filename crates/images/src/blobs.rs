@@ -25,6 +25,9 @@ use crate::image::Sha256;
 use crate::ingest::IngestError;
 use crate::place::{INCOMING, Place, WHOLE};
 
+/// The directory of blobs whose checksum is wrong.
+pub const DAMAGED: &str = "damaged";
+
 /// Bytes that are gathered before they are written; with the write that is under way, the memory of one upload.
 const PART_BYTES: usize = 1 << 20;
 
@@ -185,6 +188,14 @@ impl Blobs {
     /// Removes a blob. Readers that have it open read on.
     pub async fn remove(&self, hash: Sha256) -> Result<(), BlobError> {
         match self.files.delete(&whole(hash)).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(BlobError::Failed(error)),
+        }
+    }
+
+    /// Moves a damaged blob to a directory that is never read. An operator may still recover parts of it.
+    pub async fn quarantine(&self, hash: Sha256) -> Result<(), BlobError> {
+        match self.files.rename(&whole(hash), &object_store::path::Path::from(format!("{DAMAGED}/{hash}"))).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(BlobError::Failed(error)),
         }

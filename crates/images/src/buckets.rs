@@ -21,7 +21,9 @@ pub use self::s3::S3;
 use crate::copies::is_bucket;
 use crate::holders::Object;
 use crate::image::Sha256;
+use crate::layout::BlobRef;
 use crate::others::{Others, Refusal, Wanted, unknown};
+use crate::verify::Health;
 
 /// Opens buckets.
 pub trait Buckets: Send + Sync {
@@ -59,6 +61,10 @@ impl Others for WithBuckets {
 
     async fn hold(&self, who: &str, wanted: &Wanted) -> Result<(), Refusal> {
         self.others.hold(who, wanted).await
+    }
+
+    async fn verify(&self, who: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, Refusal> {
+        self.others.verify(who, blob, bytes_per_second).await
     }
 
     async fn read(

@@ -143,12 +143,19 @@ pub fn lacking(reader: &Reader<'_>, company: &Company) -> Vec<Lack> {
     let wanted = company.copies.min(shelves.holders.len().max(1) + usize::from(company.bucket.is_some()));
     let lacks = shelves.named.keys().map(|hash| {
         let holders = shelves.held.get(hash).cloned().unwrap_or_default();
-        let is_there =
-            |holder: &&String| company.there.contains_key(*holder) || company.bucket.as_ref() == Some(*holder);
+        let is_there = |holder: &&String| company.there.contains_key(*holder) || is_bucket(holder);
         let there = holders.iter().filter(is_there).count();
         Lack { hash: *hash, holders, there, wanted }
     });
     lacks.filter(|lack| lack.there < lack.wanted).collect()
+}
+
+/// The blobs of which `holder` has a replica, and no other holder that can be reached.
+pub fn only_on(reader: &Reader<'_>, company: &Company, holder: &str) -> BTreeSet<Sha256> {
+    let shelves = Shelves::read(reader);
+    let is_other = |other: &String| other != holder && (company.there.contains_key(other) || is_bucket(other));
+    let is_only = |hash: &Sha256| shelves.named.contains_key(hash) && !shelves.held[hash].iter().any(is_other);
+    shelves.held_by(holder).filter(is_only).collect()
 }
 
 #[cfg(test)]

@@ -22,8 +22,10 @@ use tonic::{Request, Response, Status};
 use crate::blobs::BlobError;
 use crate::hold::HoldError;
 use crate::image::{BadHash, Sha256};
+use crate::layout::BlobRef;
 use crate::others::{Others, Refusal, Wanted, unknown};
 use crate::service::Images;
+use crate::verify::{self, Health};
 
 /// A transfer that takes longer is given up: whatever was wrong, it is tried anew.
 const TRANSFER_MAX: Duration = Duration::from_secs(4 * 3600);
@@ -60,7 +62,7 @@ impl CopiesService for Service {
     }
 }
 
-fn hash(text: &str) -> Result<Sha256, Status> {
+pub(crate) fn hash(text: &str) -> Result<Sha256, Status> {
     text.parse().map_err(|error: BadHash| Status::from(rpc::Error::no(error)))
 }
 
@@ -106,10 +108,14 @@ impl Peered {
     }
 
     fn client(&self, who: &str) -> Result<CopiesServiceClient<Channel>, Refusal> {
+        self.channel(who, TRANSFER_MAX).map(CopiesServiceClient::new)
+    }
+
+    fn channel(&self, who: &str, time: Duration) -> Result<Channel, Refusal> {
         let listing = self.listed().find(|listing| listing.who.to_string() == who);
         let target = listing.and_then(|listing| listing.target()).ok_or_else(|| unknown(who))?;
-        let cx = Cx::root(&self.ring, None, self.ring.world().now() + TRANSFER_MAX);
-        Ok(CopiesServiceClient::new(self.peers.channel(&target, &cx)))
+        let cx = Cx::root(&self.ring, None, self.ring.world().now() + time);
+        Ok(self.peers.channel(&target, &cx))
     }
 }
 
@@ -142,6 +148,11 @@ impl Others for Peered {
             from: wanted.from.clone(),
         };
         self.client(who)?.hold(request).await.map_err(|status| refused(who, status)).map(drop)
+    }
+
+    async fn verify(&self, who: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, Refusal> {
+        let channel = self.channel(who, verify::time_for(blob, bytes_per_second))?;
+        verify::rpc::verify_replica(channel, blob, bytes_per_second).await.map_err(|status| refused(who, status))
     }
 
     async fn read(

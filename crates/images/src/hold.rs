@@ -226,15 +226,29 @@ impl Images {
     }
 
     /// Reads the blob from others. It is durable and has no name yet.
-    async fn pull(&self, wanted: &Wanted) -> Result<Received, HoldError> {
+    pub(crate) async fn pull(&self, wanted: &Wanted) -> Result<Received, HoldError> {
         let sources = self.sources(wanted.hash, &wanted.from);
+        let mut pulled = self.pull_from(wanted, &sources).await;
+        if sources.len() > 1 && matches!(pulled, Err(HoldError::Corrupt { .. })) {
+            // One damaged replica must not hide the good ones.
+            for source in sources.chunks(1).rev() {
+                pulled = self.pull_from(wanted, source).await;
+                if pulled.is_ok() {
+                    break;
+                }
+            }
+        }
+        pulled
+    }
+
+    async fn pull_from(&self, wanted: &Wanted, sources: &[String]) -> Result<Received, HoldError> {
         if sources.is_empty() {
             return Err(BlobError::Missing { hash: wanted.hash }.into());
         }
         let token = ids::random_uuid(&self.world).simple().to_string();
         let mut receiver = self.blobs.receive(&token).await?;
         let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
-        let mut bytes = relay(&self.world, &self.among.others, wanted.hash, 0..wanted.size_bytes, &sources);
+        let mut bytes = relay(&self.world, &self.among.others, wanted.hash, 0..wanted.size_bytes, sources);
         while let Some(piece) = bytes.next().await {
             let piece = piece?;
             digest.update(&piece);
@@ -274,7 +288,7 @@ impl Images {
     }
 
     /// Commits that this service holds the blob, which is in place. The caller holds the shelf.
-    async fn put_on_record(&self, hash: Sha256) -> Result<(), HoldError> {
+    pub(crate) async fn put_on_record(&self, hash: Sha256) -> Result<(), HoldError> {
         let held = self.held(hash);
         let recorded = self.view.decide(|reader, txn| {
             if self.is_overtaken(reader) {
@@ -308,6 +322,12 @@ impl Images {
 
     /// Commits that this service does not hold the blob while `keepers` do, and removes it. The caller holds the shelf.
     pub(crate) async fn let_go(&self, hash: Sha256, keepers: &[&str]) -> Result<(), HoldError> {
+        self.remove_record(hash, keepers).await?;
+        Ok(self.blobs.remove(hash).await?)
+    }
+
+    /// The commit of [`Images::let_go`].
+    pub(crate) async fn remove_record(&self, hash: Sha256, keepers: &[&str]) -> Result<(), HoldError> {
         let own = self.held(hash);
         let erased = self.view.decide(|reader, txn| {
             if self.is_overtaken(reader) {
@@ -323,12 +343,10 @@ impl Images {
             }
             Ok(())
         });
-        erased.await?;
-        self.blobs.remove(hash).await?;
-        Ok(())
+        erased.await.map(drop)
     }
 
-    /// Drops this service's copy of a blob that an image names, once each of `keepers` has said that it holds it. Two that
+    /// Drops this service's copy of a blob that an image names, once each of `keepers` has verified its own. Two that
     /// rely on each other cannot both succeed: each needs the other's record.
     pub(crate) async fn drop_surplus(self: &Arc<Self>, wanted: &Wanted, keepers: &[String]) -> Result<(), HoldError> {
         for keeper in keepers {
@@ -338,6 +356,7 @@ impl Images {
                 Ok(Err(refusal)) => return Err(unconfirmed(keeper, &refusal.reason)),
                 Err(_) => return Err(unconfirmed(keeper, "it did not answer")),
             }
+            self.confirm_intact(keeper, wanted).await?;
         }
         let _shelf = self.shelf.lock().await;
         if self.keeping.kept.lock().contains_key(&wanted.hash) {

@@ -20,6 +20,7 @@
 //! - [`layout`]: in which blobs the data of a backup is, which it may share with earlier ones. `pieces` compares them, as pure functions;
 //!   `share` keeps what is new, and puts the data together again.
 //! - [`buckets`]: copies in object storage, which any service can read; `stow` puts them there and removes them.
+//! - [`verify`]: checksums of stored blobs, and the repair of bad replicas.
 //! - [`metadefs`]: definitions of properties, for programs that show them to people.
 //! - [`needed`]: images that are not deleted because others still have to read them.
 //!
@@ -54,6 +55,7 @@ mod share;
 mod stow;
 pub mod tasks;
 pub mod usage;
+pub mod verify;
 pub mod web;
 
 pub use blobs::{Blob, BlobError, Blobs};

@@ -69,7 +69,7 @@ pub fn given_up(image: Image, now: Wall) -> Image {
 }
 
 /// Whether an image is kept for others.
-pub(crate) fn is_kept(image: &Image) -> bool {
+pub fn is_kept(image: &Image) -> bool {
     image.owner.as_str() == NOBODY
 }
 

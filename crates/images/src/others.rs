@@ -11,6 +11,8 @@ use futures_util::stream::BoxStream;
 
 use crate::buckets::Buckets;
 use crate::image::Sha256;
+use crate::layout::BlobRef;
+use crate::verify::Health;
 use crate::web::Web;
 
 /// Another image service did not do what it was asked. It may be asked again, and so may another.
@@ -48,6 +50,9 @@ pub trait Others: Send + Sync {
 
     /// Returns when `who` holds a blob, complete and durable. Repeating it is harmless. The caller limits the wait.
     async fn hold(&self, who: &str, wanted: &Wanted) -> Result<(), Refusal>;
+
+    /// Verifies the replica of a blob that `who` holds itself, and repairs it if possible. 0 bytes per second: no limit.
+    async fn verify(&self, who: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, Refusal>;
 
     /// Bytes of a blob that `who` holds itself.
     async fn read(
@@ -112,6 +117,10 @@ impl Others for Nobody {
     }
 
     async fn hold(&self, who: &str, _: &Wanted) -> Result<(), Refusal> {
+        Err(unknown(who))
+    }
+
+    async fn verify(&self, who: &str, _: BlobRef, _: u64) -> Result<Health, Refusal> {
         Err(unknown(who))
     }
 

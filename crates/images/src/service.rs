@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{DecodeError, Index, ReadError, Reader, Record, Revision, Rider, Rides, Txn, Undecided, Writer};
+use bytes::Bytes;
+use store::{DecodeError, Index, Key, ReadError, Reader, Record, Revision, Rider, Rides, Txn, Undecided, Writer};
 use tokio::sync::{Mutex, Semaphore};
 use world::World;
 
@@ -72,7 +73,7 @@ pub enum ImageError {
     #[error("no such image")]
     NotFound,
     /// The id is taken.
-    #[error("there is an image with this id already")]
+    #[error("an image with this id exists or has existed: choose another id, or omit it")]
     Exists,
     /// It must be unprotected first.
     #[error("the image is protected: clear that before deleting it")]
@@ -232,9 +233,10 @@ impl Images {
     /// Puts a new image on record, within the limits of its project.
     pub(crate) async fn insert(&self, viewer: &Viewer, image: &Image) -> Result<(), ImageError> {
         let created = self.view.decide(|reader, txn| {
-            if reader.entry(&image.key()).is_some() {
+            if reader.entry(&image.key()).is_some() || reader.entry(&tombstone(image.id)).is_some() {
                 return Err(ImageError::Exists);
             }
+            txn.absent(tombstone(image.id));
             if viewer.is_limited() {
                 quota::take_image(reader, txn, image)?;
             }
@@ -261,7 +263,17 @@ impl Images {
     }
 
     /// Deletes an image; its blobs follow that no other image names. An upload that is running comes to nothing.
+    /// Its id cannot be used again.
     pub async fn delete(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
+        self.remove(viewer, id, true).await
+    }
+
+    /// Deletes an image that was created for a request which was then refused. A repetition of that request uses the same id.
+    pub async fn withdraw(self: &Arc<Self>, viewer: &Viewer, id: ImageId) -> Result<(), ImageError> {
+        self.remove(viewer, id, false).await
+    }
+
+    async fn remove(self: &Arc<Self>, viewer: &Viewer, id: ImageId, retires_id: bool) -> Result<(), ImageError> {
         let deleted = self.view.decide(|reader, txn| {
             let (image, revision) = visible(reader, viewer, id)?;
             viewer.may_change(&image)?;
@@ -270,6 +282,10 @@ impl Images {
             }
             needed::release(reader, &image, txn)?;
             txn.remove(image.key(), revision);
+            // No tenant has seen the id of the data of a backup as that of an image.
+            if retires_id && (image.name.is_some() || !needed::is_kept(&image)) {
+                txn.put(tombstone(id), Bytes::from_static(b"1"));
+            }
             Ok(image)
         });
         self.drop_blobs_of(&deleted.await?.value);
@@ -333,6 +349,11 @@ impl<E: From<ImageError>> From<Undecided> for Refused<E> {
     fn from(undecided: Undecided) -> Refused<E> {
         Refused(ImageError::from(undecided).into())
     }
+}
+
+/// The key that prevents the reuse of a deleted image's id. Servers and tenants' scripts still refer to that id.
+fn tombstone(id: ImageId) -> Key {
+    Key::from(format!("image-deleted/{id}"))
 }
 
 /// An image that the viewer may see, and its revision.

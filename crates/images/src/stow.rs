@@ -22,8 +22,10 @@ use crate::hold::{HoldError, holders_of, unconfirmed};
 use crate::holders::{Object, ObjectState};
 use crate::image::Sha256;
 use crate::keeper::{Live, Stowing};
+use crate::layout::BlobRef;
 use crate::others::{Refusal, Wanted};
 use crate::service::Images;
+use crate::verify::UNLIMITED;
 
 /// Bytes that are sent at once. S3 takes up to 10,000 parts, and none but the last below 5 MiB.
 const PART_BYTES: usize = 8 << 20;
@@ -93,6 +95,11 @@ impl Images {
             }
             // If this fails too, the record says what is left.
             Err(_) => drop(self.take_out(&object).await),
+        }
+        if matches!(stowed, Err(HoldError::Corrupt { .. })) {
+            let blob = BlobRef { hash: wanted.hash, size_bytes: wanted.size_bytes };
+            // The next attempt would read the same damaged replica.
+            let _it_is_repeated_then = self.verify_replica(blob, UNLIMITED).await;
         }
         stowed
     }
@@ -175,7 +182,7 @@ impl Images {
     }
 
     /// Removes an object that is no copy, if it is as the caller knows it, and its record.
-    async fn take_out(&self, object: &Object) -> Result<(), HoldError> {
+    pub(crate) async fn take_out(&self, object: &Object) -> Result<(), HoldError> {
         let leaving = Object { state: ObjectState::Leaving, ..object.clone() };
         if *object != leaving {
             self.turn(object, Some(ObjectState::Leaving)).await?;

@@ -9,6 +9,8 @@ use crate::record::{JoinToken, Member, Removed, RemovedHead, TOKEN_KEPT, TokenHa
 
 /// Expired records that a commit removes along the way.
 const SWEPT_PER_COMMIT: usize = 16;
+/// The most resources that a refusal names.
+const COPIES_NAMED_MAX: usize = 20;
 /// The longest DNS label.
 const LABEL_BYTES_MAX: usize = 63;
 
@@ -90,6 +92,32 @@ pub enum Refusal {
         /// Their ids.
         servers: Vec<String>,
     },
+    /// The member has the only copy of tenants' data.
+    #[error("{0}")]
+    HasOnlyCopies(String),
+}
+
+/// What the removal of a member would lose.
+#[derive(Clone, Debug, Default)]
+pub struct Holdings {
+    /// The ids of its servers.
+    pub servers: Vec<String>,
+    /// The volumes, snapshots, images and backups of which it has the only copy, for people.
+    pub only_copies: Vec<String>,
+}
+
+fn only_copies(removal: &Removal, copies: &[String]) -> Refusal {
+    let mut lines: Vec<String> = copies.iter().take(COPIES_NAMED_MAX).map(|copy| format!("  {copy}\n")).collect();
+    lines
+        .extend((copies.len() > COPIES_NAMED_MAX).then(|| format!("  and {} more\n", copies.len() - COPIES_NAMED_MAX)));
+    let fix = match removal.role == Role::Agent {
+        true => format!("run `mainstay node drain {}` first", removal.name),
+        false => "start another control host, set image.copies to 2 or more, and wait for the replicas".to_owned(),
+    };
+    let (name, lines) = (&removal.name, lines.concat());
+    Refusal::HasOnlyCopies(format!(
+        "{name} has the only copy of:\n{lines}{fix}; --force removes it and loses this data"
+    ))
 }
 
 /// What to commit, unless it is empty, and the result to return.
@@ -245,12 +273,12 @@ pub struct Removal {
     pub name: String,
     /// The operator that asks for it: role/name.
     pub by: String,
-    /// Remove a node even if it has servers.
+    /// Remove it even if it has servers, or the only copy of data.
     pub force: bool,
 }
 
-/// Decides on `removal`; `servers` are those on the node.
-pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, servers: Vec<String>, now: Wall) -> Looked<KeyHash> {
+/// Decides on `removal`.
+pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, holdings: Holdings, now: Wall) -> Looked<KeyHash> {
     let id = Member::id_of(removal.role, &removal.name);
     let Some((member, revision)) = reader.get::<Member>(&id)? else {
         // A repeated request gets the newest removal of that name as its answer.
@@ -261,8 +289,11 @@ pub(crate) fn remove(reader: &Reader<'_>, removal: &Removal, servers: Vec<String
             None => Ok(Err(Refusal::NoMember(id))),
         };
     };
-    if !servers.is_empty() && !removal.force {
-        return Ok(Err(Refusal::HasServers { node: removal.name.clone(), servers }));
+    if !holdings.servers.is_empty() && !removal.force {
+        return Ok(Err(Refusal::HasServers { node: removal.name.clone(), servers: holdings.servers }));
+    }
+    if !holdings.only_copies.is_empty() && !removal.force {
+        return Ok(Err(only_copies(removal, &holdings.only_copies)));
     }
     let mut txn = Txn::new();
     txn.remove(member.key(), revision);

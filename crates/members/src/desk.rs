@@ -99,13 +99,13 @@ impl Desk {
         Ok(self.view.read(|reader| decide::renew(reader, role, name, key)).await???)
     }
 
-    /// Removes a member; `servers` returns those on a node. Returns the key that is refused from now on.
+    /// Removes a member; `holdings` returns what that would lose. Returns the key that is refused from now on.
     pub async fn remove(
         &self,
         removal: &Removal,
-        servers: impl Fn(&Reader<'_>) -> Vec<String>,
+        holdings: impl Fn(&Reader<'_>) -> decide::Holdings,
     ) -> Result<KeyHash, Error> {
-        self.change(|reader| decide::remove(reader, removal, servers(reader), self.world.wall())).await
+        self.change(|reader| decide::remove(reader, removal, holdings(reader), self.world.wall())).await
     }
 
     /// Members, by role and name, and removals that are still remembered.

@@ -19,7 +19,7 @@ mod invite;
 mod record;
 mod stored;
 
-pub use decide::{Join, Refusal, Removal};
+pub use decide::{Holdings, Join, Refusal, Removal};
 pub use desk::{Desk, Error};
 pub use invite::{Invite, NoInvite};
 pub use record::{JoinToken, Member, Removed, TokenHash, Use, refused, refused_revision};

@@ -64,7 +64,10 @@ impl Cell {
     async fn remove(&self, name: &str, servers: &[&str], force: bool) -> Result<KeyHash, Refusal> {
         let removal = Removal { role: Role::Agent, name: name.to_owned(), by: "operator/admin".to_owned(), force };
         let servers: Vec<String> = servers.iter().map(|id| (*id).to_owned()).collect();
-        self.desk.remove(&removal, |_| servers.clone()).await.map_err(why)
+        self.desk
+            .remove(&removal, |_| crate::Holdings { servers: servers.clone(), only_copies: Vec::new() })
+            .await
+            .map_err(why)
     }
 }
 

@@ -45,7 +45,7 @@ pub use port::{AllowedPair, Documents, PortId, PortState};
 pub use refit::{DiskChange, Refit};
 pub use router::{FloatingAddress, Gateway, RouterState};
 pub use rule::{Direction, Protocol, Remote, Rule};
-pub use volume::{CEPH, Data, ENCRYPTION, Encryption, Lender, Loan, Volume, VolumeId};
+pub use volume::{CEPH, Data, ENCRYPTION, EXPORT_BYTES_MAX, Encryption, Lender, Loan, Volume, VolumeId};
 
 /// A description, and the revision of the cell's state that it was made from: it orders descriptions of one thing.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -118,6 +118,9 @@ impl Volume {
     }
 }
 
+/// The size limit of the file of a backup or an image. Image services refuse a larger upload.
+pub const EXPORT_BYTES_MAX: u64 = 64 << 30;
+
 /// The pool that a message names; empty: none.
 pub fn pool(named: String) -> Option<String> {
     (!named.is_empty()).then_some(named)

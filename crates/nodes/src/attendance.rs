@@ -38,7 +38,7 @@ impl Nodes {
 
 /// How a node has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Arrival {
+pub struct Arrival {
     /// One that was away for a moment has another number.
     number: u64,
     /// The life of its agent, if it tells that.
@@ -90,7 +90,7 @@ impl Attendance {
     }
 
     /// All nodes that attend, and how each has come.
-    pub(crate) fn arrivals(&self) -> BTreeMap<String, Arrival> {
+    pub fn arrivals(&self) -> BTreeMap<String, Arrival> {
         let nodes = self.nodes.lock();
         let newest = |(node, streams): (&String, &BTreeMap<u64, AgentStream>)| {
             let (number, stream) = streams.last_key_value()?;
@@ -102,6 +102,13 @@ impl Attendance {
     /// Guests on `node` that the cell does not know.
     pub fn unknown_guests(&self, node: &str) -> Vec<UnknownGuest> {
         self.nodes.lock().newest(node).map(|stream| stream.guests.unknown.clone()).unwrap_or_default()
+    }
+
+    /// Removes the guests for which `is_known` holds from the unknown ones of `node`.
+    pub fn recognize(&self, node: &str, is_known: impl Fn(&str) -> bool) {
+        for stream in self.nodes.lock().attending.get_mut(node).into_iter().flat_map(BTreeMap::values_mut) {
+            stream.guests.unknown.retain(|unknown| !is_known(&unknown.guest));
+        }
     }
 
     /// The nodes that attend and had `guest` when they came. It may have left them since.

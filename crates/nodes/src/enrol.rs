@@ -18,7 +18,7 @@ use world::World;
 use crate::parts;
 
 /// The availability zone of nodes that are in no other.
-pub const DEFAULT_ZONE: &str = "nova";
+pub const DEFAULT_ZONE: &str = Node::DEFAULT_ZONE;
 
 /// Whether a node was taken in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,7 +29,7 @@ mod turns;
 pub mod underlay;
 
 pub use aggregate::{Aggregate, AggregateChange};
-pub use attendance::Attendance;
+pub use attendance::{Arrival, Attendance};
 pub use enrol::{DEFAULT_ZONE, retire};
 pub use guests::{Guests, PasswordOutcome, UnknownGuest};
 pub use host::{BY_ID, HasServers, HostError, Hosts, by_id};

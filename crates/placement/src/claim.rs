@@ -414,6 +414,20 @@ pub fn release(reader: &Reader<'_>, consumer: ConsumerId, txn: &mut Txn) -> Resu
     Ok(Some(claim))
 }
 
+/// Adds to `txn` that `claim` replaces the present claim of its consumer, which is on other providers.
+///
+/// # Errors
+/// If it does not fit now.
+pub fn relocate(reader: &Reader<'_>, claim: &Claim, txn: &mut Txn) -> Result<(), ClaimError> {
+    let Some((old, revision)) = reader.get::<Claim>(&claim.consumer)? else { return take(reader, claim, txn) };
+    let mut manifest = Manifest::new(reader);
+    manifest.take_new(claim)?;
+    txn.unchanged(old.key(), revision);
+    refund(&old, txn);
+    txn.merge(manifest.finish());
+    Ok(())
+}
+
 /// [`release`] where a record that `txn` requires to be unchanged is written with every change of the claim: a transaction has room
 /// for twice as many.
 ///
@@ -428,6 +442,10 @@ pub fn release_guarded(reader: &Reader<'_>, consumer: ConsumerId, txn: &mut Txn)
 
 fn give_back(claim: &Claim, txn: &mut Txn) {
     txn.delete(claim.key());
+    refund(claim, txn);
+}
+
+fn refund(claim: &Claim, txn: &mut Txn) {
     for (provider, resources) in &claim.takes {
         for (class, amount) in resources {
             txn.add(used_key(*provider, class), -delta(*amount), None);

@@ -48,6 +48,9 @@ pub struct Node {
 }
 
 impl Node {
+    /// The availability zone of nodes that are in no other.
+    pub const DEFAULT_ZONE: &str = "nova";
+
     /// One of which nothing is known but its name and its provider.
     pub fn new(name: impl Into<String>, provider: ProviderId) -> Node {
         Node {

@@ -82,6 +82,9 @@ bugs! {
     HandsOverTheEnded "hands-over-the-ended" "A guest that has ended before its server was handed over is shown as running."
     UnknownIsAccepted "unknown-is-accepted" "A request whose commit has an unknown outcome is answered as accepted."
     UnknownIsRefused "unknown-is-refused" "A request whose commit has an unknown outcome is answered as in conflict with another."
+    // Data.
+    RestoresUnverified "restores-unverified" "A restore erases the volume although the backup has no intact replica."
+    IgnoresFailedCopy "ignores-failed-copy" "A volume migration erases the source although the copy has failed."
     // The agent.
     ActsBeforeTheLog "acts-before-the-log" "The agent goes on before what it has logged is durable."
     AnswersWhenBegun "answers-when-begun" "The agent answers an order when its log knows that it has begun."

@@ -235,6 +235,11 @@ mod tests {
     use crate::operation::VERSION;
 
     #[test]
+    fn nodes_and_image_services_have_the_same_size_limit() {
+        assert_eq!(images::Limits::default().upload_bytes_max, node_spec::EXPORT_BYTES_MAX);
+    }
+
+    #[test]
     fn a_node_may_have_the_images_of_its_own_servers_only() {
         world_sim::run(async {
             let world = world_sim::world();

@@ -10,10 +10,10 @@
 //!    itself. [`guest`]: a server as its node must see it. [`operation`]: names, versions and budgets of what is done to
 //!    servers.
 //! 3. [`accept`]: what a tenant asks becomes a record, a claim on quota and an operation, in one commit.
-//!    [`emptying`]: the same for all servers of a node.
+//!    [`emptying`]: the same for all servers of a node; [`drain`]: for its volumes. [`content`]: whether data still exists.
 //! 4. [`workflow`]: boot, delete, power, snapshot, changes and moves: lists of steps for the coordinator.
 //! 5. For nodes: [`password`]: what a guest posts. [`reports`]: what nodes tell of guests. [`blobs`]: image content for the
-//!    nodes of servers. For the API: [`console`]: what a guest prints; [`VolumeStatus`]. For identity: [`ComputeQuotas`]: quotas as limits.
+//!    nodes of servers. [`reconcile`]: records that follow a node's inventory. For the API: [`console`]: what a guest prints; [`VolumeStatus`]. For identity: [`ComputeQuotas`]: quotas as limits.
 //!
 //! Deliberately absent: HTTP and its words for errors; which nodes there are (`nodes`); how a guest is run.
 
@@ -22,7 +22,9 @@ pub mod action;
 pub mod blobs;
 pub mod bounds;
 pub mod console;
+pub mod content;
 pub mod deleted;
+pub mod drain;
 pub mod emptying;
 pub mod extra_specs;
 pub mod fence;
@@ -41,6 +43,7 @@ pub mod needs;
 pub mod operation;
 pub mod password;
 pub mod reach;
+pub mod reconcile;
 pub mod reports;
 pub mod reservation;
 mod room;
@@ -108,6 +111,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(list::BY_STATUS, Server::TABLE, list::status_terms),
         Index::new(BY_NODE, Server::TABLE, node),
         nodes::BY_ID,
+        content::index(),
         Index::new(BY_GROUP, Server::TABLE, group),
         Index::new(group::BY_PROJECT, ServerGroup::TABLE, project).numbered(),
         Index::new(BY_REQUEST, Action::TABLE, request),

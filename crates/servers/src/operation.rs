@@ -54,6 +54,8 @@ pub const VOLUME_RESTORE: &str = "volume.restore";
 pub const VOLUME_REVERT: &str = "volume.revert";
 /// Brings a volume to other storage.
 pub const VOLUME_MOVE: &str = "volume.move";
+/// Migrates a detached volume or a snapshot from the disk of one node to that of another.
+pub const VOLUME_MIGRATE: &str = "volume.migrate";
 /// Tells nodes that an attachment has ended.
 pub const VOLUME_FORGET: &str = "volume.forget";
 /// Deletes a volume or a snapshot with its data.
@@ -74,6 +76,8 @@ pub(crate) const BOOT_IN_PARTS: u32 = 2;
 pub(crate) const BOOT_BOUND: u32 = 3;
 /// The version of boots of servers that come with volumes.
 pub(crate) const BOOT_WITH_VOLUMES: u32 = 4;
+/// The version of restores that verify the backup before they erase the volume.
+pub(crate) const RESTORE_VERIFIED: u32 = 2;
 /// Cards that always fit into one transaction, whatever subnets and groups they have.
 const CARDS_AT_ONCE: usize = 2;
 

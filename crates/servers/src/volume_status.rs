@@ -6,8 +6,8 @@ use store::{Reader, Record};
 use volumes::{Attachment, Phase, Transfer, Volume};
 
 use crate::operation::{
-    VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_DETACH, VOLUME_EXTEND, VOLUME_MOVE,
-    VOLUME_RESTORE, VOLUME_REVERT, VOLUME_UPLOAD,
+    VOLUME_ATTACH, VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_DETACH, VOLUME_EXTEND, VOLUME_MIGRATE,
+    VOLUME_MOVE, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_UPLOAD,
 };
 
 /// How a volume is.
@@ -35,9 +35,11 @@ pub enum VolumeStatus {
     Reverting,
     /// It is on its way to other storage.
     Moving,
+    /// It is migrating to another host.
+    Migrating,
     /// It is going.
     Deleting,
-    /// What was done to it last has failed.
+    /// Its last operation has failed, or its data is lost.
     Error,
 }
 
@@ -56,6 +58,7 @@ impl VolumeStatus {
             VolumeStatus::Restoring => "restoring-backup",
             VolumeStatus::Reverting => "reverting",
             VolumeStatus::Moving => "retyping",
+            VolumeStatus::Migrating => "maintenance",
             VolumeStatus::Deleting => "deleting",
             VolumeStatus::Error => "error",
         }
@@ -74,7 +77,12 @@ impl VolumeStatus {
             Some(VOLUME_REVERT) => return VolumeStatus::Reverting,
             Some(VOLUME_COPY | VOLUME_BACKUP) => return VolumeStatus::Creating,
             Some(VOLUME_UPLOAD) => return VolumeStatus::Uploading,
+            // Snapshots have no such status.
+            Some(VOLUME_MIGRATE) if volume.snapshot_of.is_none() => return VolumeStatus::Migrating,
             Some(_) | None => {}
+        }
+        if crate::content::loss(reader, volume).is_some() {
+            return VolumeStatus::Error;
         }
         match (attachment.map(|attachment| attachment.phase), &volume.fault) {
             (Some(Phase::Coming), _) => VolumeStatus::Attaching,

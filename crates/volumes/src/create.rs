@@ -29,7 +29,7 @@ pub struct NewVolume {
     pub gib: u64,
     /// The id of the image that it starts from; nothing: it is empty.
     pub image: Option<String>,
-    /// The availability zone; nothing: any.
+    /// The availability zone; nothing: the default one.
     pub zone: Option<String>,
     /// The id or name of its type; nothing: the one that every cell has.
     pub kind: Option<String>,
@@ -77,7 +77,7 @@ pub fn make(
         image,
         node: None,
         pool,
-        zone: new.zone.clone(),
+        zone: Some(new.zone.clone().unwrap_or_else(|| crate::zone::for_new_volume(reader))),
         metadata: new.metadata.clone(),
         fault: None,
         snapshot_of: None,
@@ -90,6 +90,7 @@ pub fn make(
         sealed: None,
         is_read_only: None,
         properties: None,
+        failed_migration: None,
         created: now,
         updated: now,
     };

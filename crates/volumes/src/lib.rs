@@ -27,6 +27,7 @@ mod service;
 mod tests;
 mod transfer;
 pub mod volume;
+pub mod zone;
 
 pub use access::{visible, visible_in};
 pub use arrange::find_qos;
@@ -40,7 +41,7 @@ pub use node_spec::VolumeId;
 pub use qos::{Qos, QosId};
 pub use service::{Volumes, elsewhere, missing, recharge};
 pub use transfer::Transfer;
-pub use volume::{CopyOf, GIB_MAX, Origin, Shelf, Volume};
+pub use volume::{CopyOf, FailedMigration, GIB_MAX, Origin, Shelf, Volume};
 
 use store::{Index, Joined, Record};
 
@@ -58,6 +59,7 @@ pub fn indexes() -> Vec<Index> {
             },
         ),
         Index::new(volume::BY_KIND, Volume::TABLE, volume::kinds),
+        Index::new(volume::BY_HOST, Volume::TABLE, volume::hosts),
         Index::new(volume::BY_ORIGINAL, Volume::TABLE, volume::originals),
         Index::new(attachment::BY_SERVER, Attachment::TABLE, attachment::servers),
     ]

@@ -29,6 +29,7 @@ fn records_are_read_as_they_were_written() {
             shown: BTreeMap::from([("a".into(), "b".into())]),
         };
         let volume = Volume {
+            failed_migration: Some(crate::FailedMigration { revision: 7, reason: "no space".into() }),
             id: VolumeId::random(&world),
             project: "p".parse().unwrap(),
             user: "u".parse().unwrap(),

@@ -37,6 +37,9 @@ pub(crate) const BY_KIND: &str = "volume by type";
 /// Finds the snapshots of a volume by its id, and its backups by [`backups_of`] it.
 pub const BY_ORIGINAL: &str = "snapshot by volume";
 
+/// Finds the volumes and snapshots whose data is on the disk of a node.
+pub const BY_HOST: &str = "volume by host";
+
 /// The quota of `resource` for one type of volumes.
 pub fn of_kind(resource: &str, kind: KindId) -> String {
     format!("{resource}_{kind}")
@@ -109,6 +112,15 @@ impl Origin {
     }
 }
 
+/// A failed attempt to migrate a volume. The volume is intact, so its owner does not see this.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailedMigration {
+    /// The revision at which the attempt began.
+    pub revision: u64,
+    /// Why it failed.
+    pub reason: String,
+}
+
 /// A disk that outlives the servers that have it, or a snapshot or a backup of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Volume {
@@ -130,7 +142,7 @@ pub struct Volume {
     pub node: Option<String>,
     /// The pool that its data is in, or is to be in; nothing: the disk of its node.
     pub pool: Option<String>,
-    /// The availability zone that was asked for.
+    /// Its availability zone, which never changes. Release 0.1.0 stored it only if the request named it.
     pub zone: Option<String>,
     /// Metadata that its owner set.
     pub metadata: BTreeMap<String, String>,
@@ -158,13 +170,32 @@ pub struct Volume {
     pub is_read_only: Option<bool>,
     /// What its owner says of the system on it, in place of what its image said.
     pub properties: Option<BTreeMap<String, String>>,
+    /// The last attempt to migrate it to another node, if that failed.
+    pub failed_migration: Option<FailedMigration>,
     /// When it was made.
     pub created: Wall,
     /// When it was last changed.
     pub updated: Wall,
 }
 
+impl Shelf {
+    /// The noun for one of its members.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Shelf::Volumes => "volume",
+            Shelf::Snapshots => "snapshot",
+            Shelf::Backups => "backup",
+        }
+    }
+}
+
 impl Volume {
+    /// The id of the image that is the only copy of its content: that of a backup, or of a volume that no server has used yet.
+    pub fn backing_image(&self) -> Option<&str> {
+        let is_backed = !self.is_void && self.awaits.is_none() && self.node.is_none();
+        self.image.as_ref().filter(|_| is_backed).map(|origin| origin.image.as_str())
+    }
+
     /// What its project is charged for it: (resource, amount).
     pub fn charges(&self) -> Vec<(String, u64)> {
         let counted = match self.shelf() {
@@ -281,6 +312,8 @@ impl Record for Volume {
             sealed: self.sealed.as_ref().map(Into::into),
             is_read_only: self.is_read_only,
             properties: self.properties.clone().map(|items| stored::Properties { items }),
+            failed_migration: (self.failed_migration.clone())
+                .map(|FailedMigration { revision, reason }| stored::FailedMigration { revision, reason }),
         }
     }
 
@@ -298,6 +331,8 @@ impl Record for Volume {
             sealed: stored.sealed.map(Into::into),
             is_read_only: stored.is_read_only,
             properties: stored.properties.map(|properties| properties.items),
+            failed_migration: (stored.failed_migration)
+                .map(|stored::FailedMigration { revision, reason }| FailedMigration { revision, reason }),
             id: VolumeId::from_uuid(uuid(&stored.id)?),
             project: stored.project.parse().map_err(|error| format!("its project: {error}"))?,
             user: stored.user.parse().map_err(|error| format!("its user: {error}"))?,
@@ -342,6 +377,11 @@ pub(crate) fn needed_image(volume: &Bytes, attachment: Option<&Bytes>) -> Vec<St
 pub(crate) fn kinds(_: &Key, bytes: &Bytes) -> Vec<String> {
     let volume = Volume::decode(bytes).ok();
     volume.and_then(|volume| volume.kind).map(|kind| kind.to_string()).into_iter().collect()
+}
+
+pub(crate) fn hosts(_: &Key, bytes: &Bytes) -> Vec<String> {
+    let volume = Volume::decode(bytes).ok();
+    volume.and_then(|volume| volume.host().map(str::to_owned)).into_iter().collect()
 }
 
 pub(crate) fn originals(_: &Key, bytes: &Bytes) -> Vec<String> {

@@ -121,6 +121,22 @@ impl ImageDirs {
         content
     }
 
+    /// Flips a bit of the blob at `path` in the directories of `who`, or removes it there.
+    pub async fn harm(&self, who: Who, path: &str, removes: bool) {
+        let dirs: Vec<_> = self.places.lock().get(&who).into_iter().flatten().map(|it| Arc::clone(&it.dir)).collect();
+        for dir in dirs {
+            let Some(mut bytes) = dir.content().await.remove(path).map(Vec::from) else { continue };
+            bytes[0] ^= 1;
+            let path = Path::from(path);
+            let done = if removes {
+                dir.files.delete(&path).await
+            } else {
+                dir.files.put(&path, bytes.into()).await.map(drop)
+            };
+            done.expect("memory does not fail");
+        }
+    }
+
     /// The next change of one of them, drawn from the seed, fails.
     pub fn fail_next(&self, fault: DiskFault) {
         let places = self.places.lock();

@@ -181,6 +181,7 @@ impl This {
         if let Some(images) = &images {
             routes = routes.add_service(servers::blobs::service(images, &view));
             routes = routes.add_service(images::exchange::service(images));
+            routes = routes.add_service(images::verify::rpc::service(images));
         }
         server.started(routes.prepare());
         if self.plays(Role::Coordinator) {
@@ -201,6 +202,7 @@ impl This {
             let metadata = servers::guest::documents_of;
             nodes::push::start(&view, ring, peers, &attendance, &settings, metadata, others);
             servers::accept::reservations::keep(world, &view, &own_name, &owners(directory));
+            servers::reconcile::start(&view, ring, peers, &attendance);
             upgrade::follow(world, &view, directory);
             cell.attended(*who, *process, attendance);
         }
@@ -279,7 +281,7 @@ pub async fn create_image(
     let made = images.create(&tenant(), Project::new(PROJECT), None, changes).await.map_err(SnapshotError::Image)?;
     let ask = ServerAction::Snapshot { image: made.id };
     if let Err(error) = control.servers.ask(cx, &caller(), id, &ask).await {
-        let _stays_queued = images.delete(&tenant(), made.id).await;
+        let _stays_queued = images.withdraw(&tenant(), made.id).await;
         return Err(SnapshotError::Server(error));
     }
     Ok(made.id)

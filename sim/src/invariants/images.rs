@@ -35,10 +35,13 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
             let of_it = |object: &&Object| object.hash == blob.hash && object.state == ObjectState::Whole;
             let objects = objects.iter().filter(of_it);
             copies.extend(objects.filter_map(|object| scene.files.bucket.get(object.path().as_ref())));
-            if copies.is_empty() {
+            let differs = |bytes: &Bytes| sha256(bytes) != blob.hash || bytes.len() as u64 != blob.size_bytes;
+            if scene.files.damage.degraded.contains(&blob.hash) {
+                copies.retain(|bytes| !differs(bytes));
+            }
+            if copies.is_empty() && !scene.files.damage.destroyed.contains(&blob.hash) {
                 complaints.push(format!("image {} is {} and lacks {}", image.id, image.status.name(), blob.hash));
             }
-            let differs = |bytes: &Bytes| sha256(bytes) != blob.hash || bytes.len() as u64 != blob.size_bytes;
             if copies.into_iter().any(differs) {
                 complaints.push(format!("image {} has other bytes than it says", image.id));
             }
@@ -47,7 +50,7 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
     }
     if scene.files.restarted {
         let all = scene.files.images.iter().flat_map(|(who, files)| files.keys().map(move |path| (who, path)));
-        let unnamed = all.filter(|(_, path)| !named.contains(*path));
+        let unnamed = all.filter(|(_, path)| !named.contains(*path) && !path.starts_with(images::blobs::DAMAGED));
         complaints.extend(unnamed.map(|(who, path)| format!("{who}: {path} is left, and no image names it")));
         complaints.extend(not_as_recorded(scene));
         let recorded: BTreeSet<String> = objects.iter().map(|object| object.path().to_string()).collect();

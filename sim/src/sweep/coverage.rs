@@ -4,13 +4,15 @@ use super::{Line, script};
 
 /// Steps whose undo no fault leads to, and has nothing to do. They are the last before the point of no return, or are followed only
 /// by a commit that looks at what they made; and their work is never given up for time. So they fail cleanly, or are done for good.
-const NEVER_UNDONE: [(&str, &str); 6] = [
+const NEVER_UNDONE: [(&str, &str); 8] = [
     ("server.shelve", "note the image"),
     ("port.detach", "ask the guest"),
     ("volume.detach", "ask the guest"),
     ("volume.backup", "upload the data"),
     ("volume.revert", "copy the snapshot"),
     ("volume.move", "switch over"),
+    ("volume.migrate", "switch hosts"),
+    ("volume.restore", "verify the backup"),
 ];
 
 /// Workflows that never ran, steps that were never undone though they can be, and steps that were though they are said not to be.

@@ -5,6 +5,7 @@ mod cases;
 mod changes;
 mod contents;
 mod create;
+mod data;
 mod disks;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ pub use cases::Script;
 pub use changes::Change;
 use contents::{has_own_image, import, snapshot};
 use create::{Kind, create, create_bound, create_together, create_wide, create_with};
+pub use data::Data;
 use disks::Ask;
 use driver::Posted;
 use parking_lot::Mutex;
@@ -55,6 +57,7 @@ impl Script {
             | Script::Import
             | Script::ImportStaged => {}
             Script::Change(change) => change.prepare(cell, oracle).await,
+            Script::Data(data) => data.prepare(cell, oracle).await,
             Script::DeleteWide => create_wide(cell, oracle).await,
             Script::Delete
             | Script::PostPassword
@@ -195,6 +198,7 @@ impl Script {
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         match self {
             Script::Change(change) => change.missed(cell),
+            Script::Data(data) => data.missed(cell),
             Script::Snapshot if !has_own_image(cell) => Some("the disk was not uploaded".to_owned()),
             Script::PostPassword if !has_password(cell) => Some("the password was not kept".to_owned()),
             Script::BootBound if !servers(cell).iter().all(|server| server.node.is_some()) => {
@@ -310,6 +314,7 @@ impl Script {
         match self {
             Script::Boot | Script::BootWithoutRoom => create(cell, oracle, "it").await,
             Script::Change(change) => change.act(cell, oracle).await,
+            Script::Data(data) => data.act(cell, oracle).await,
             Script::BootTogether => create_together(cell, oracle).await,
             Script::BootWide => create_wide(cell, oracle).await,
             Script::BootBound => create_bound(cell, oracle).await,

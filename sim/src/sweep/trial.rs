@@ -279,6 +279,7 @@ pub(super) async fn ends(cell: &Cell) -> Result<(), Vec<String>> {
     let start = cell.outside.now();
     let mut looks = 0;
     loop {
+        crate::content::write(cell);
         let left = [churn::left(cell), churn::held(cell)].concat();
         if left.is_empty() {
             return Ok(());

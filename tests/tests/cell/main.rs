@@ -6,6 +6,7 @@ mod boots_and_deletes;
 mod capabilities;
 mod configuration;
 mod consoles;
+mod data_safety;
 mod events;
 mod every_role_apart;
 mod every_route;

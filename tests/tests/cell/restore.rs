@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cell_tests::{Cell, Homes, Signal, operator, program, signal, until};
+use cell_tests::{Cell, Homes, Signal, Storage, operator, program, signal, until};
 use serde_json::{Value, json};
 
 const ENOUGH: Duration = Duration::from_secs(60);
@@ -175,13 +175,11 @@ fn guest_that_moved_after_the_backup_is_kept_and_not_doubled() {
     homes.run(&new);
     rests(&new);
     let admin = cell.admin();
-    for action in [live, json!({ "reboot": { "type": "HARD" } })] {
-        servers.iter().for_each(|id| drop(admin.act(id, &action)));
-        rests(&new);
-    }
+    until("the records follow both servers", ENOUGH, || operator(&new, &["audit"]));
+    servers.iter().for_each(|id| drop(admin.act(id, &json!({ "reboot": { "type": "HARD" } }))));
+    rests(&new);
     assert_eq!(cell.books().0, moved, "each guest runs where it has moved to, and only there");
-    let findings = audited(&new)["findings"].to_string();
-    assert!(servers.iter().all(|id| findings.contains(id)), "{findings}");
+    servers.iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
 }
 
 #[test]
@@ -225,7 +223,7 @@ fn a_cell_is_copied_with_its_works_and_each_order_is_done_once() {
 }
 
 #[test]
-fn restored_cell_does_not_start_a_moved_server_again() {
+fn restored_cell_follows_a_migrated_server() {
     let mut cell = Cell::start(2);
     cell.stop();
     cell.agent_ends();
@@ -243,10 +241,14 @@ fn restored_cell_does_not_start_a_moved_server_again() {
     let [moved, shelved] = ["moved", "shelved"].map(|name| admin.create(name));
     [&moved, &shelved].into_iter().for_each(|id| drop(admin.reaches(id, "ACTIVE")));
     assert_eq!(does(&admin, &shelved, json!({ "shelve": null })), "SHELVED_OFFLOADED");
+    let storage = Storage(admin.clone());
+    let volume = storage.create(&json!({ "size": 1 }));
+    storage.attach(&moved, &volume);
     let (file, new) = (homes.beside("backup"), homes.beside("new"));
     succeeds(&["backup", "--home", text(&old), "--to", text(&file)]);
     copy_images(&old, &homes.beside("images"));
     assert_eq!(does(&admin, &moved, live.clone()), "ACTIVE");
+    let host = admin.show(&moved).text("/server/OS-EXT-SRV-ATTR:host");
     assert_eq!(does(&admin, &shelved, json!({ "unshelve": null })), "ACTIVE");
     let guests = until("the source has removed its copy", ENOUGH, || {
         let (guests, _) = cell.books();
@@ -266,16 +268,24 @@ fn restored_cell_does_not_start_a_moved_server_again() {
     ]);
     copy_images(&homes.beside("images"), &new);
     homes.run(&new);
-    let (audit, admin) = (audited(&new).to_string(), cell.admin());
-    assert!(audit.contains(&moved) && audit.contains(&shelved), "{audit}");
+    let admin = cell.admin();
+    until("the record follows the migrated server", ENOUGH, || {
+        let audit = audited(&new).to_string();
+        if !audit.contains(&moved) && !audit.contains(&volume) && audit.contains(&shelved) {
+            Ok(())
+        } else {
+            Err(audit)
+        }
+    });
+    assert_eq!((admin.show(&moved).text("/server/OS-EXT-SRV-ATTR:host"), cell.books().0), (host.clone(), guests));
     assert_eq!(does(&admin, &shelved, json!({ "unshelve": null })), "SHELVED_OFFLOADED");
     let actions = format!("/compute/v2.1/servers/{shelved}/os-instance-actions");
     let request = admin.get(&actions).text("/instanceActions/0/request_id");
     let story = admin.get(&format!("{actions}/{request}")).is(200).body.to_string();
     assert!(story.contains("it would run twice"), "{story}");
-    let image = admin.server("")["server"]["imageRef"].clone();
-    for action in [live, json!({ "migrate": null }), json!({ "rebuild": { "imageRef": image } })] {
-        does(&admin, &moved, action.clone());
-        assert_eq!(cell.books().0, guests, "after {action}");
-    }
+    assert_eq!(does(&admin, &moved, json!({ "os-stop": null })), "SHUTOFF");
+    assert_eq!(does(&admin, &moved, json!({ "os-start": null })), "ACTIVE");
+    assert_eq!(does(&admin, &moved, live), "ACTIVE");
+    assert_ne!(admin.show(&moved).text("/server/OS-EXT-SRV-ATTR:host"), host);
+    Storage(admin).detach(&moved, &volume);
 }

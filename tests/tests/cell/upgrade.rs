@@ -31,9 +31,11 @@ fn previous_format_stays_until_finish() {
     assert_eq!((&status["format"], mark_version(&cell)), (&json!(2), Some(1)));
     assert!(status["next_step"].to_string().contains("mainstay upgrade finish"), "{status}");
 
-    let status = cell.operator(&["upgrade", "finish"]);
-    let processes = status["processes"].as_array().unwrap();
-    assert!(processes.len() == 3 && processes.iter().all(|process| process["enforced_format"] == 3), "{status}");
+    // That home has a member that joined and never ran.
+    assert!(cell.try_operator(&["upgrade", "finish"]).unwrap_err().contains("agent/shed is offline"));
+    let status = cell.operator(&["upgrade", "finish", "--ignore", "agent/shed"]);
+    let processes = status["processes"].as_array().unwrap().iter();
+    assert_eq!(processes.filter(|process| process["enforced_format"] == 3).count(), 3, "{status}");
     cell.kill_all();
     assert_eq!(mark_version(&cell), Some(2));
     let log = std::fs::read(cell.path("agents/node-1/agent.wal")).unwrap();

@@ -315,6 +315,7 @@ impl Cloud {
             kind: None,
             sealed: None,
             is_read_only: None,
+            failed_migration: None,
             properties: None,
             created: now,
             updated: now,

@@ -198,3 +198,18 @@ async fn copies_of_volumes_are_whole_and_stand_alone() {
     refused(agent.ensure_copied(None, &first.data(), &fresh(&world, 1)).await, "is not on this node");
     agent.ensure_absent(guest).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn export_above_the_size_limit_is_refused_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let world = world::os::OsHost::world(tokio::runtime::Handle::current(), dir.path());
+    let source = File(tiny());
+    let (spec, _) = spec(&world, describe(&source.0));
+    let driver = open(&world, dir.path(), Networking::User).await;
+    let (volume, into) = (fresh(&world, 70), dir.path().join("export"));
+    driver.ensure_attached(&spec, &volume, &source).await.unwrap();
+    driver.export_volume(None, &volume.data(), driver::ImageFormat::Qcow2, &into).await.unwrap();
+    std::fs::remove_file(&into).unwrap();
+    refused(driver.export_volume(None, &volume.data(), driver::ImageFormat::Raw, &into).await, "70 GiB of data");
+    assert!(!into.exists());
+}

@@ -4,6 +4,7 @@ mod backups;
 mod buckets;
 mod imports;
 mod several;
+mod verify;
 
 use std::path::PathBuf;
 use std::sync::Arc;

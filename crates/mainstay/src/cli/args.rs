@@ -378,7 +378,7 @@ pub enum NodesQuestion {
         /// The role of the process.
         #[arg(long, default_value = "agent")]
         role: Role,
-        /// Remove a node even if it has servers.
+        /// Remove it even if it has servers, or the only copy of a volume, a snapshot, an image or a backup.
         #[arg(long)]
         force: bool,
     },
@@ -589,6 +589,12 @@ pub struct Audit {
     /// The same as `--output json`.
     #[arg(long)]
     pub json: bool,
+    /// First read every replica of every image and backup, check its checksum, and repair a bad replica from a good one.
+    #[arg(long)]
+    pub verify_data: bool,
+    /// The read rate of `--verify-data`, in MiB per second.
+    #[arg(long, default_value_t = 50, requires = "verify_data", value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: u32,
 }
 
 #[derive(Debug, clap::Args)]

@@ -6,6 +6,7 @@ mod members;
 mod placements;
 mod reach;
 mod reservations;
+mod verify;
 mod waterfall;
 
 use std::time::Duration;
@@ -35,9 +36,20 @@ pub fn run(ask: &Ask, question: Question) -> anyhow::Result<()> {
 /// Holds an audit and prints what it found; `true`: nothing, and every node was compared.
 pub fn audit(args: &Audit) -> anyhow::Result<bool> {
     let output = if args.json { Output::Json } else { args.ask.output };
-    let value = asked(&args.ask, output, Question::Audit)?;
+    let home = Home::open(&home::which(args.ask.home.as_deref())?)?;
+    let verified = args.verify_data.then(|| verify::run(&home, args.rate, output)).transpose()?;
+    let (text, mut value) = exchange(&home, Question::Audit)?;
+    let is_intact = verified.as_ref().is_none_or(verify::Verified::is_intact);
+    if let Some(verified) = verified {
+        value["verified"] = verified.to_json();
+    }
+    stdout::write(&match output {
+        Output::Table if is_intact => text,
+        Output::Table => text.replace(table::NO_PROBLEMS, ""),
+        Output::Json => serde_json::to_string_pretty(&value)? + "\n",
+    })?;
     let empty = |field: &str| value[field].as_array().is_some_and(Vec::is_empty);
-    Ok(empty("findings") && empty("silent"))
+    Ok(is_intact && empty("findings") && empty("silent"))
 }
 
 /// Asks the cell of this home and prints nothing; the answer as a value.
@@ -154,7 +166,10 @@ fn status_json(status: &wire::GetStatusResponse) -> Value {
                 "since_us": process.since_us, "config": process.config, "behind": process.config < status.config,
                 "zone": process.zone, "machine": process.machine, "load": process.load })
     };
-    let lacking = |image: &wire::LackingImage| json!({ "sha256": image.sha256, "holders": image.holders, "there": image.there, "wanted": image.wanted });
+    let lacking = |image: &wire::LackingImage| {
+        json!({ "sha256": image.sha256, "holders": image.holders, "there": image.there, "wanted": image.wanted,
+                "used_by": image.used_by })
+    };
     json!({
         "images_lacking": status.images_lacking.iter().map(lacking).collect::<Vec<_>>(),
         "cell": status.cell, "release": status.release, "revision": status.revision, "works": status.works,

@@ -13,7 +13,7 @@ use crate::home::{self, Home};
 
 const LOOK_PAUSE: Duration = Duration::from_millis(300);
 
-/// `true`: no server is left to move, or that was not waited for.
+/// `true`: no server or volume is left to move, or that was not waited for.
 pub fn run(ask: &Ask, asked: Maintenance) -> anyhow::Result<bool> {
     let home = Home::open(&home::which(ask.home.as_deref())?)?;
     let (of, reason, question) = taken_apart(asked);
@@ -41,6 +41,7 @@ pub fn run(ask: &Ask, asked: Maintenance) -> anyhow::Result<bool> {
         (_, None, ..) => format!("{node} is not being drained\n"),
         (_, _, false, _) => "it is under way: `mainstay work list` shows how far\n".to_owned(),
         (_, Some(wire::Reason::Return), _, true) => format!("the servers of {node} are back\n"),
+        (_, Some(wire::Reason::Drain), _, true) => format!("{node} has no servers and no volumes\n"),
         (_, _, _, true) => format!("{node} has no servers\n"),
         (_, _, _, false) => format!("these have not moved:\n{table}"),
     })?;
@@ -96,6 +97,6 @@ fn progress(plan: &Value) -> String {
     if let Some(what) = plan["waits_for"].as_str().filter(|what| !what.is_empty()) {
         return format!("waiting for {what}\n");
     }
-    let servers = plan["servers"].as_array().into_iter().flatten();
-    format!("{} still to move\n", servers.filter(|server| server["plan"] != "stays").count())
+    let all = ["servers", "volumes"].into_iter().filter_map(|list| plan[list].as_array()).flatten();
+    format!("{} still to move\n", all.filter(|it| it["plan"] != "stays" && it["plan"] != "with-server").count())
 }

@@ -41,6 +41,9 @@ pub(super) fn columns_in(colours: Colours, head: &[&str], rows: &[Vec<String>]) 
     out
 }
 
+/// The last line of an audit without findings.
+pub(super) const NO_PROBLEMS: &str = "no problems found\n";
+
 /// What an audit found.
 pub(super) fn audit(found: &wire::AuditResponse) -> String {
     let mut out = format!(
@@ -64,7 +67,7 @@ pub(super) fn audit(found: &wire::AuditResponse) -> String {
         let _infallible = writeln!(out, "    next: {}", finding.next);
     }
     if found.findings.is_empty() {
-        out.push_str("no problems found\n");
+        out.push_str(NO_PROBLEMS);
     }
     out
 }
@@ -127,8 +130,9 @@ pub(super) fn status(status: &wire::GetStatusResponse, now: Wall, colours: Colou
     }
     for image in &status.images_lacking {
         let holders = if image.holders.is_empty() { "no host".to_owned() } else { image.holders.join(", ") };
-        let wire::LackingImage { sha256, there, wanted, .. } = image;
-        let _infallible = writeln!(out, "image content {sha256} has {there} of {wanted} replicas, on {holders}");
+        let wire::LackingImage { sha256, there, wanted, used_by, .. } = image;
+        let users = if used_by.is_empty() { format!("blob {sha256}") } else { used_by.join(", ") };
+        let _infallible = writeln!(out, "the content of {users} has {there} of {wanted} replicas, on {holders}");
     }
     out
 }

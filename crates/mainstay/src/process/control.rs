@@ -252,6 +252,7 @@ async fn start_on_the_store(base: Base) -> anyhow::Result<Running> {
     if let Some(public) = &public {
         routes = routes.add_service(servers::blobs::service(&public.images, view));
         routes = routes.add_service(images::exchange::service(&public.images));
+        routes = routes.add_service(images::verify::rpc::service(&public.images));
         routes = routes.add_service(operator::console::service(&public.identity, &public.url));
     }
     let reception = Reception::new(world, &plan.home, view, &membership.directory, &process.base.target);
@@ -420,6 +421,7 @@ fn start_coordinator(process: &Process, attendance: &Arc<Attendance>) -> anyhow:
         directory: Arc::clone(directory),
     };
     nodes::push::start(view, ring, peers, attendance, settings, servers::guest::documents_of, others);
+    servers::reconcile::start(view, ring, peers, attendance);
     servers::accept::reservations::keep(world, view, &process.base.plan.name, &process.owners());
     fence_programs(process).watch(process.servers(), ring, directory, settings);
     Ok(coordinator)

@@ -5,6 +5,7 @@
 //!
 //! The rules and the records are those of crate `members`; here are certificates, keys and sockets.
 
+mod holdings;
 mod reception;
 mod renewal;
 mod revocation;

@@ -4,6 +4,7 @@ mod audit;
 mod backup;
 mod config;
 pub mod console;
+mod content;
 mod events;
 mod lookup;
 pub mod maintenance;
@@ -207,6 +208,13 @@ impl OperatorService for Operator {
 
     async fn audit(&self, _: Request<wire::AuditRequest>) -> Result<Response<wire::AuditResponse>, Status> {
         audit::hold(&self.0).await.map(Response::new)
+    }
+
+    async fn verify_data(
+        &self,
+        request: Request<wire::VerifyDataRequest>,
+    ) -> Result<Response<wire::VerifyDataResponse>, Status> {
+        content::verify_next(&self.0, &rpc::cx_of(&request)?, request.get_ref()).await.map(Response::new)
     }
 
     async fn get_config(

@@ -46,6 +46,7 @@ impl Servers {
                 copy_of: from.snapshot_of.map(|_| CopyOf::Snapshot(from.id)),
                 kept_metadata: from.metadata.clone(),
                 kind: None,
+                zone: Some(volumes::zone::of(reader, &from)?),
                 node: None,
                 pool: None,
                 ..copied(cx, caller, id, &from)
@@ -87,8 +88,11 @@ impl Servers {
                     volume.gib, backup.gib
                 )));
             }
-            txn.unchanged(backup.key(), seen);
-            if volume.node.is_none() {
+            // Written, so that a concurrent deletion of the backup sees this restore.
+            txn.replace(backup.key(), seen, backup.encode());
+            // The content of another backup may have no other user than this volume.
+            let has_other_content = volume.backing_image().is_some_and(|own| Some(own) != backup.backing_image());
+            if volume.node.is_none() && !has_other_content {
                 let next = restored(&volume, &backup, cx.world().wall());
                 txn.replace(next.key(), revision, next.encode());
             } else {
@@ -115,6 +119,7 @@ fn latest(reader: &Reader<'_>, volume: VolumeId) -> Result<Option<(Image, Revisi
         if latest.as_ref().is_none_or(|(made, _)| *made < backup.created)
             && let Some(found) = reader.get::<Image>(&image_of(backup.id))?
             && found.0.content().is_some()
+            && !images::verify::is_lost(reader, &found.0)
         {
             latest = Some((backup.created, found));
         }

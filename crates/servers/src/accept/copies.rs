@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use identity::Caller;
 use images::{DiskFormat, ImageId};
+use node_spec::EXPORT_BYTES_MAX;
 use placement::Node;
 use placement::claim::Manifest;
 use proto::volume::state::v1::VolumeWork;
@@ -19,12 +20,15 @@ use super::volumes::{own, still, whole};
 use super::{AcceptError, Servers};
 use crate::fields::bytes;
 use crate::operation::{
-    VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_MOVE, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_UPLOAD,
+    VOLUME_BACKUP, VOLUME_COPY, VOLUME_DELETE, VOLUME_MIGRATE, VOLUME_MOVE, VOLUME_RESTORE, VOLUME_REVERT,
+    VOLUME_UPLOAD,
 };
-use crate::room;
+use crate::server::{Server, Task};
+use crate::{content, room};
 
 /// What is done to a volume while its data is not there as a whole.
-const IN_PARTS: [&str; 6] = [VOLUME_COPY, VOLUME_BACKUP, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_MOVE, VOLUME_DELETE];
+const IN_PARTS: [&str; 7] =
+    [VOLUME_COPY, VOLUME_BACKUP, VOLUME_RESTORE, VOLUME_REVERT, VOLUME_MOVE, VOLUME_MIGRATE, VOLUME_DELETE];
 
 /// A request for a snapshot or a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,6 +75,7 @@ impl Servers {
         self.decide(cx, |reader, txn| {
             let (from, revision) = own(reader, caller, (Shelf::Volumes, volume))?;
             free_or_forced(reader, &from, new.force)?;
+            exclude_deletion_with_server(reader, &from, txn)?;
             let snapshot = Volume {
                 name: new.name.clone(),
                 description: new.description.clone(),
@@ -118,7 +123,7 @@ impl Servers {
                 gib,
                 kind,
                 pool,
-                zone: new.zone.clone().or_else(|| from.zone.clone()),
+                zone: Some(new.zone.clone().map_or_else(|| volumes::zone::of(reader, &from), Ok)?),
                 copy_of: match shelf {
                     Shelf::Volumes => Some(CopyOf::Volume(from.id)),
                     Shelf::Snapshots => Some(CopyOf::Snapshot(from.id)),
@@ -145,7 +150,7 @@ impl Servers {
         if let Some(name) = from.host() {
             let node = reader.get::<Node>(&name)?.map(|(node, _)| node);
             let node = node.ok_or_else(|| AcceptError::Conflict(format!("the host {name} is gone")))?;
-            if let Some(zone) = copy.zone.as_ref().filter(|zone| **zone != node.zone) {
+            if let Some(zone) = copy.zone.as_ref().filter(|zone| **zone != node.zone && copy.zone != from.zone) {
                 let text =
                     format!("A copy is made where the data is, in the availability zone {}, not {zone}.", node.zone);
                 return Err(AcceptError::Invalid(text));
@@ -183,6 +188,14 @@ impl Servers {
                 let text = format!("The volume {} is encrypted, and images are not.", volume.id);
                 return Err(AcceptError::Invalid(text));
             }
+            if matches!(format, DiskFormat::Raw | DiskFormat::Iso) && volume.gib > EXPORT_BYTES_MAX >> 30 {
+                return Err(AcceptError::Invalid(format!(
+                    "Volume {} has {} GiB, and an image can have {} GiB. Use the disk format qcow2, which omits unused space.",
+                    volume.id,
+                    volume.gib,
+                    EXPORT_BYTES_MAX >> 30
+                )));
+            }
             txn.unchanged(volume.key(), revision);
             let input =
                 VolumeWork { image: bytes(image.as_uuid()), format: format.name().to_owned(), ..VolumeWork::default() };
@@ -193,9 +206,28 @@ impl Servers {
     }
 }
 
+/// A volume with snapshots outlives its server. This orders a new snapshot and the deletion of that server.
+fn exclude_deletion_with_server(reader: &Reader<'_>, volume: &Volume, txn: &mut Txn) -> Result<(), AcceptError> {
+    let Some((attachment, _)) = reader.get::<Attachment>(&volume.id)?.filter(|(it, _)| it.goes_with_server) else {
+        return Ok(());
+    };
+    let server = reader.get::<Server>(&attachment.server)?.filter(|(it, _)| it.task != Some(Task::Deleting));
+    let deleted = || AcceptError::Conflict(format!("Volume {} is being deleted with its server.", volume.id));
+    let (server, revision) = server.ok_or_else(deleted)?;
+    txn.replace(server.key(), revision, server.encode());
+    Ok(())
+}
+
 /// Refuses what has no data, or not all of it yet.
 pub(super) fn complete(reader: &Reader<'_>, from: &Volume) -> Result<(), AcceptError> {
     whole(from)?;
+    if let Some(why) = content::loss(reader, from) {
+        let noun = from.shelf().noun();
+        return Err(AcceptError::Invalid(format!(
+            "The {noun} {} cannot be read: {why}. Contact your operator.",
+            from.id
+        )));
+    }
     if from.awaits.is_some() && from.node.is_none() {
         return Err(AcceptError::Conflict(format!("the volume {} has no data yet: its first server gets it", from.id)));
     }
@@ -233,6 +265,7 @@ pub(super) fn copied(cx: &Cx, caller: &Caller, id: VolumeId, from: &Volume) -> V
         copy_of: None,
         awaits: None,
         is_read_only: None,
+        failed_migration: None,
         created: now,
         updated: now,
         ..from.clone()

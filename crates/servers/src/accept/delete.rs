@@ -4,14 +4,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use identity::Caller;
 use proto::compute::state::v1::ServerWork;
-use store::Record;
+use store::{Reader, Record, Txn};
 use telemetry::Cx;
+use volumes::{Attachment, attachment};
 
 use super::charge::{refund, refund_ports};
+use super::copies::snapshots_of;
 use super::{AcceptError, Servers, changeable, note_action};
 use crate::deleted::remember;
 use crate::operation::{BOOT, DELETE, FOR_EVER};
-use crate::server::{Task, VmState};
+use crate::server::{Server, Task, VmState};
 
 impl Servers {
     /// Accepts that a server shall be deleted. Whatever else is under way for it is told to stop.
@@ -28,6 +30,9 @@ impl Servers {
             let running = coordinator::record::running(reader, &subject);
             let input = ServerWork { action: "delete".into(), hard: true, ..ServerWork::default() };
             let work = self.work(cx, reader, &server, DELETE, FOR_EVER, &input)?;
+            if running.as_ref().is_none_or(|(running, _)| running.kind != DELETE) {
+                retain_volumes_with_snapshots(reader, &server, txn)?;
+            }
             match running {
                 Some((running, _)) if running.kind == DELETE => return Ok(()),
                 Some(_) if coordinator::record::waits(reader, &subject) => return Ok(()),
@@ -52,4 +57,15 @@ impl Servers {
         })
         .await
     }
+}
+
+/// A volume that has snapshots is not deleted with its server.
+fn retain_volumes_with_snapshots(reader: &Reader<'_>, server: &Server, txn: &mut Txn) -> Result<(), AcceptError> {
+    for found in reader.by::<Attachment>(attachment::BY_SERVER, &server.id.to_string()) {
+        let (attachment, revision) = found?;
+        if attachment.goes_with_server && !snapshots_of(reader, attachment.volume)?.is_empty() {
+            txn.replace(attachment.key(), revision, Attachment { goes_with_server: false, ..attachment }.encode());
+        }
+    }
+    Ok(())
 }

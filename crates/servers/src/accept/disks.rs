@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use identity::Caller;
 use images::Image;
+use placement::Node;
 use store::{Reader, Record, Txn};
 use telemetry::Cx;
 use volumes::{Attachment, AttachmentId, CopyOf, NewVolume, Phase, Shelf, Volume, VolumeId};
@@ -93,7 +94,9 @@ pub(super) fn give(
             }
             VolumeSource::New { image, gib, kind } => {
                 let (image, kind) = (image.clone(), kind.clone());
-                let new = NewVolume { gib: *gib, image, kind, ..NewVolume::default() };
+                let is_known = |zone: &String| reader.all::<Node>().flatten().any(|(node, _)| node.zone == *zone);
+                let zone = server.zone.clone().filter(is_known);
+                let new = NewVolume { gib: *gib, image, kind, zone, ..NewVolume::default() };
                 let made = (VolumeId::random(cx.world()), server.created);
                 (volumes::make(reader, txn, caller, &new, made)?, true)
             }

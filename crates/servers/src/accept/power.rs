@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use identity::Caller;
 use proto::compute::state::v1::ServerWork;
-use store::Record;
+use store::{Reader, Record};
 use telemetry::Cx;
 
 use super::access::in_state;
+use super::volumes::attached_to;
 use super::{AcceptError, Servers, changeable, note_action};
 use crate::fields::bytes;
 use crate::operation::{FOR_EVER, POWER, SNAPSHOT};
@@ -91,6 +92,7 @@ impl Servers {
             txn.replace(server.key(), revision, server.encode());
             let (kind, image) = match ask {
                 ServerAction::Snapshot { image } | ServerAction::Backup { image, .. } => {
+                    refuse_further_volumes(reader, &server)?;
                     (SNAPSHOT, bytes(image.as_uuid()))
                 }
                 ServerAction::Start
@@ -108,4 +110,19 @@ impl Servers {
         })
         .await
     }
+}
+
+/// Clients expect the image of a volume-backed server to include all its volumes, but an image has one disk.
+fn refuse_further_volumes(reader: &Reader<'_>, server: &Server) -> Result<(), AcceptError> {
+    let further = attached_to(reader, server)?.into_iter().filter(|it| !it.is_root && server.boots_from_volume());
+    let further: Vec<String> = further.map(|it| it.volume.to_string()).collect();
+    if further.is_empty() {
+        return Ok(());
+    }
+    Err(AcceptError::Invalid(format!(
+        "Server {} boots from a volume and has further volumes ({}), which its image would not contain. \
+         Create a snapshot or a backup of each volume, or detach the further volumes first.",
+        server.id,
+        further.join(", ")
+    )))
 }

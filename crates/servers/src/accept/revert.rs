@@ -26,7 +26,8 @@ impl Servers {
             }
             idle(reader, &volume)?;
             complete(reader, &snapshot)?;
-            txn.unchanged(snapshot.key(), seen);
+            // Written, so that a concurrent deletion of the snapshot sees this revert.
+            txn.replace(snapshot.key(), seen, snapshot.encode());
             let kind = match (&volume.node, &snapshot.node) {
                 (None, None) => {
                     txn.replace(volume.key(), revision, restored(&volume, &snapshot, cx.world().wall()).encode());

@@ -1,7 +1,7 @@
 //! Volumes that come to servers and leave them, grow, and go. Each is an operation on the volume, so a server's volumes do not wait
 //! for each other; what its node does with a guest comes one after the other there.
 
-use coordinator::{Accept, WorkId};
+use coordinator::{Accept, Work, WorkId};
 use identity::Caller;
 use placement::quota;
 use prost::Message;
@@ -13,8 +13,11 @@ use volumes::{Attachment, AttachmentId, Phase, Shelf, Transfer, Volume, attachme
 use super::access::in_state;
 use super::copies::snapshots_of;
 use super::{AcceptError, Servers, changeable, note_action, visible};
+use crate::content;
 use crate::fields::bytes;
-use crate::operation::{FOR_EVER, VERSION, VOLUME_ATTACH, VOLUME_DELETE, VOLUME_DETACH, VOLUME_EXTEND};
+use crate::operation::{
+    FOR_EVER, VERSION, VOLUME_ATTACH, VOLUME_DELETE, VOLUME_DETACH, VOLUME_EXTEND, VOLUME_RESTORE, VOLUME_REVERT,
+};
 use crate::server::{Server, VmState};
 
 /// Volumes of one server.
@@ -192,6 +195,15 @@ impl Servers {
                 return Ok(());
             }
             idle(reader, &volume)?;
+            let is_restore = |work: &Work| [VOLUME_RESTORE, VOLUME_REVERT].contains(&work.kind.as_str());
+            if let Some(work) = content::readers(reader, volume.id).into_iter().find(is_restore) {
+                return Err(AcceptError::Conflict(format!(
+                    "Volume {} is being restored from the {} {}. Delete it when the restore has ended.",
+                    work.subject,
+                    volume.shelf().noun(),
+                    volume.id
+                )));
+            }
             let snapshots = snapshots_of(reader, volume.id)?.len();
             if snapshots > 0 {
                 return Err(AcceptError::Invalid(format!(
@@ -265,11 +277,13 @@ impl Servers {
         input: &VolumeWork,
     ) -> Result<Accept, AcceptError> {
         let id = WorkId::random(cx.world());
-        let owner = self.owner_of(reader, id, kind, VERSION)?;
+        let verifies = kind == VOLUME_RESTORE && store_format::mark::level(reader).0 > release::Format::PREVIOUS;
+        let version = if verifies { crate::operation::RESTORE_VERIFIED } else { VERSION };
+        let owner = self.owner_of(reader, id, kind, version)?;
         Ok(Accept {
             id,
             kind,
-            version: VERSION,
+            version,
             subject: volume.id.to_string(),
             input: input.encode_to_vec().into(),
             budget: FOR_EVER,

@@ -1,7 +1,7 @@
 //! Empties a node: by a drain, or after a fence. Each server moves by an operation of its own; these only begin them, a few at a time.
 //!
 //! `PowerOff` (call) and `Note` (store), of a fence: the node is off, and that is on record. `Empty` (store): begins the next move
-//! whenever there is room for one, and ends when no server is left that can move. Given up, nothing is undone: moves come to their ends.
+//! whenever there is room for one, and ends when no server or volume is left that can move. Given up, nothing is undone: moves come to their ends.
 
 use std::time::Duration;
 
@@ -19,8 +19,10 @@ use telemetry::Cx;
 
 use super::Context;
 use super::clear::Silent;
+use super::volume::migrate;
 use crate::accept::moves::{self, Asked, NewMove};
 use crate::action::Action;
+use crate::drain::{self, VolumePlan};
 use crate::emptying::{Fate, Reason, plan};
 use crate::fence::Fence;
 use crate::fields::{bytes, uuid};
@@ -30,9 +32,12 @@ use crate::operation::{NODE_DRAIN, NODE_FENCE, VERSION};
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn workflows(context: &Context) -> [Workflow; 2] {
-    let drain: Vec<Box<dyn Step<NodeWorkState>>> = vec![Box::new(Empty { is_fenced: false })];
-    let fence: Vec<Box<dyn Step<NodeWorkState>>> =
-        vec![Box::new(PowerOff(context.clone())), Box::new(Note), Box::new(Empty { is_fenced: true })];
+    let drain: Vec<Box<dyn Step<NodeWorkState>>> = vec![Box::new(Empty { context: context.clone(), is_fenced: false })];
+    let fence: Vec<Box<dyn Step<NodeWorkState>>> = vec![
+        Box::new(PowerOff(context.clone())),
+        Box::new(Note),
+        Box::new(Empty { context: context.clone(), is_fenced: true }),
+    ];
     [Workflow::new(NODE_DRAIN, VERSION, 1, drain, Silent), Workflow::new(NODE_FENCE, VERSION, 3, fence, Silent)]
 }
 
@@ -118,6 +123,7 @@ impl Step<NodeWorkState> for Note {
 }
 
 struct Empty {
+    context: Context,
     is_fenced: bool,
 }
 
@@ -168,7 +174,24 @@ impl Empty {
             return Ok(Some((Advance::Again(txn), NodeWorkState { moving })));
         }
         // One that is being built there is not on it yet.
-        Ok(if waits || is_awaited(reader, &asked.node, self.is_fenced || asked.back) { None } else { done })
+        waits |= is_awaited(reader, &asked.node, self.is_fenced || asked.back);
+        if reason == Reason::Drain {
+            let volumes = drain::plan(reader, &asked.node, asked.since)?;
+            let is_busy = volumes.iter().any(|(.., plan)| matches!(plan, VolumePlan::Busy(_)));
+            for (volume, revision, _) in volumes.into_iter().filter(|(.., plan)| *plan == VolumePlan::Migrates) {
+                let is_connected = |node: &str| self.context.attendance.target(node).is_some();
+                let Some(destination) = drain::destination(reader, &volume, is_connected)? else {
+                    waits = true;
+                    continue;
+                };
+                let mut txn = Txn::new();
+                moving.push(bytes(volume.id.as_uuid()));
+                migrate::begin(&self.context, cx, reader, ((volume, revision), destination), &mut txn)?;
+                return Ok(Some((Advance::Again(txn), NodeWorkState { moving })));
+            }
+            waits |= is_busy || drain::in_flight(reader).iter().any(|(_, to)| *to == asked.node);
+        }
+        Ok(if waits { None } else { done })
     }
 }
 

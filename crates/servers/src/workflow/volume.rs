@@ -4,7 +4,7 @@
 //! - `volume.detach`: the guest lets go of it, then it is free. - `volume.extend`: room, then the data grows.
 //! - `volume.copy`: a volume or a snapshot gets the data of another. - `volume.upload`: an image gets it.
 //! - `volume.backup`: an image that is kept for a backup gets it. - `volume.restore`: a volume has the data of a backup.
-//! - `volume.revert`: it has that of a snapshot.
+//! - `volume.revert`: it has that of a snapshot. - `volume.migrate`: the data goes to the disk of another node.
 //! - `volume.move`: the data goes to other storage. - `volume.delete`: the data goes, then the record. - [`place`]: where the data of a volume is.
 //! - `volume.forget`: nodes are told of an attachment that has ended. - [`lend`]: a volume for a server on another node.
 //!
@@ -18,6 +18,7 @@ mod erase;
 pub(super) mod forget;
 mod grow;
 pub(super) mod lend;
+pub(super) mod migrate;
 pub(super) mod place;
 mod restore;
 mod revert;
@@ -37,7 +38,7 @@ use crate::fields::uuid;
 use crate::reach;
 use crate::server::{Server, ServerId};
 
-pub(super) fn workflows(context: &Context) -> [Workflow; 11] {
+pub(super) fn workflows(context: &Context) -> [Workflow; 13] {
     [
         attach::workflow(context),
         detach::workflow(context),
@@ -46,6 +47,8 @@ pub(super) fn workflows(context: &Context) -> [Workflow; 11] {
         upload::workflow(context),
         backup::workflow(context),
         restore::workflow(context),
+        restore::first_version(context),
+        migrate::workflow(context),
         revert::workflow(context),
         erase::workflow(context),
         shift::workflow(context),
@@ -94,6 +97,14 @@ async fn moved(
         txn.replace(volume.key(), revision, Volume { node: Some(other), ..volume.clone() }.encode());
         Advance::Again(txn)
     }))
+}
+
+/// Ends a call step with a journal entry of its own. Otherwise the next call could have its effect, and after a crash this step
+/// could run again and fail, as if nothing had followed it.
+async fn journalled(cx: &StepCx) -> Result<Advance, StepError> {
+    let ((volume, revision), mut txn) = (own(cx).await?, Txn::new());
+    txn.replace(volume.key(), revision, volume.encode());
+    Ok(Advance::Done(txn))
 }
 
 /// The volume that the work is about.

@@ -1,6 +1,6 @@
 //! The cases, and their names.
 
-use super::Change;
+use super::{Change, Data};
 
 /// A case to sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,12 +119,14 @@ pub enum Script {
     DeleteDuringUnplug,
     /// A server changes, or moves.
     Change(Change),
+    /// Stored data is replaced, migrated or harmed.
+    Data(Data),
 }
 
 impl Script {
     /// All of them.
     pub fn all() -> impl Iterator<Item = Script> {
-        Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change))
+        Script::PLAIN.into_iter().chain(Change::ALL.map(Script::Change)).chain(Data::ALL.map(Script::Data))
     }
 
     const PLAIN: [Script; 56] = [
@@ -190,6 +192,7 @@ impl Script {
     pub const fn name(self) -> &'static str {
         match self {
             Script::Change(change) => change.name(),
+            Script::Data(data) => data.name(),
             Script::Boot => "boot",
             Script::BootWithoutRoom => "boot-without-room",
             Script::Delete => "delete",

@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use placement::quota;
 use servers::accept::{NewAttachment, NewCopy, NewSnapshot, VolumeRequest, VolumeSource};
 use servers::{AcceptError, Server};
-use store::{KeyRange, Record};
+use store::Record;
 use volumes::{Attachment, Kind, KindId, Phase, Shelf, Volume};
 
 use super::{asked, cx, id_of};
 use crate::cell::{Cell, Control, IMAGE, PROJECT, Who, caller, tenant};
 use crate::churn::Oracle;
+pub(super) use crate::content::records as all;
 
 /// The volume that all is about.
 const VOLUME: &str = "00000000-0000-4000-8000-0000000000f1";
@@ -196,6 +197,7 @@ async fn record(cell: &Cell, (id, gib): (&'static str, u64), pool: Option<&'stat
                 sealed: None,
                 is_read_only: None,
                 properties: None,
+                failed_migration: None,
                 created: now,
                 updated: now,
             };
@@ -286,11 +288,6 @@ pub(super) async fn upload(cell: &Cell) {
         })
         .await;
     cell.exec.note("client", "upload a volume", &format!("{answer:?}"));
-}
-
-pub(super) fn all<R: Record>(cell: &Cell) -> Vec<R> {
-    let page = cell.store.durable().range(&KeyRange::prefix(R::TABLE.as_bytes()), usize::MAX);
-    page.entries.iter().filter_map(|(_, entry)| Some(R::decode_entry(entry).ok()?.0)).collect()
 }
 
 /// Whether a server has a copy of the snapshot.

@@ -76,7 +76,7 @@ impl At<'_> {
         let image = made.id;
         let ask = keep.map_or(ServerAction::Snapshot { image }, |keep| ServerAction::Backup { image, keep });
         if let Err(error) = span.note(self.cloud.servers.ask(&call, self.caller, self.id, &ask).await) {
-            if let Err(error) = self.cloud.images.riding(None).delete(&viewer, made.id).await {
+            if let Err(error) = self.cloud.images.riding(None).withdraw(&viewer, made.id).await {
                 tracing_left(&error, &made.id);
             }
             return Err(fault::accept(error));

@@ -20,7 +20,8 @@ use super::{Home, backups, owner, queued, until, upload};
 use crate::buckets::Buckets;
 use crate::image::{Sha256, Status};
 use crate::others::{Among, Others, Refusal, Wanted, unknown};
-use crate::{Blobs, Held, Holder, ImageId, Images, IngestError, Limits, Place};
+use crate::verify::Health;
+use crate::{BlobRef, Blobs, Held, Holder, ImageId, Images, IngestError, Limits, Place};
 
 /// The available services, for all of them.
 pub(super) struct Hub {
@@ -108,7 +109,7 @@ impl Hub {
 }
 
 /// The services that have the blob on record.
-async fn recorded(images: &Images, hash: Sha256) -> BTreeSet<String> {
+pub(super) async fn recorded(images: &Images, hash: Sha256) -> BTreeSet<String> {
     let held = images.view.read(|reader| {
         let all = reader.all::<Held>().map(|held| held.unwrap().0);
         all.filter(|held| held.hash == hash).map(|held| held.holder).collect()
@@ -138,6 +139,12 @@ impl Others for Seen {
         }
         let asked = self.hub.there.lock().get(who).and_then(Weak::upgrade).ok_or_else(|| unknown(who))?;
         asked.hold(wanted).await.map_err(|error| refused(error.to_string()))
+    }
+
+    async fn verify(&self, who: &str, blob: BlobRef, bytes_per_second: u64) -> Result<Health, Refusal> {
+        let asked = self.hub.there.lock().get(who).and_then(Weak::upgrade).ok_or_else(|| unknown(who))?;
+        let health = asked.verify_replica(blob, bytes_per_second).await;
+        health.map_err(|error| Refusal { who: who.into(), reason: error.to_string() })
     }
 
     async fn read(

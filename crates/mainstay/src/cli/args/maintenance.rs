@@ -8,7 +8,7 @@ pub struct Emptying {
     /// How many servers move at a time.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub at_once: u32,
-    /// Only show what would become of each server.
+    /// Only show what would become of each server and volume.
     #[arg(long)]
     pub plan: bool,
     /// Do not wait for the end. Interrupting the wait stops nothing either.
@@ -18,7 +18,7 @@ pub struct Emptying {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Maintenance {
-    /// Move a node's servers to other nodes, and give it no new ones. Exits with 0 if it is empty.
+    /// Migrate a node's servers, volumes and snapshots to other nodes, and give it no new ones. Exits with 0 if it is empty.
     Drain(Emptying),
     /// End a drain: no further server leaves, and new ones may come.
     Undrain {

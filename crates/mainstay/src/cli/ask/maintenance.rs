@@ -27,11 +27,19 @@ fn shown(plan: &wire::PlanResponse) -> (String, Value) {
     };
     let rows: Vec<_> = plan.servers.iter().map(row).collect();
     let one = |it: &wire::Planned| json!({ "id": it.server, "name": it.name, "plan": it.fate, "why": it.why });
+    let volume_row = |it: &wire::PlannedVolume| {
+        vec![it.id.clone(), it.name.escape_debug().to_string(), it.kind.clone(), it.plan.clone(), it.why.clone()]
+    };
+    let volume_rows: Vec<_> = plan.volumes.iter().map(volume_row).collect();
+    let volume = |it: &wire::PlannedVolume| json!({ "id": it.id, "name": it.name, "kind": it.kind, "plan": it.plan, "why": it.why });
     let value = json!({
+        "volumes": plan.volumes.iter().map(volume).collect::<Vec<_>>(),
         "servers": plan.servers.iter().map(one).collect::<Vec<_>>(),
         "revision": plan.revision,
         "under_way": plan.is_under_way,
         "waits_for": plan.waits_for,
     });
-    (if rows.is_empty() { String::new() } else { columns(&["SERVER", "NAME", "PLAN", "WHY"], &rows) }, value)
+    let table = |head: &[&str], rows: &[Vec<String>]| if rows.is_empty() { String::new() } else { columns(head, rows) };
+    let servers = table(&["SERVER", "NAME", "PLAN", "WHY"], &rows);
+    (servers + &table(&["VOLUME", "NAME", "KIND", "PLAN", "WHY"], &volume_rows), value)
 }

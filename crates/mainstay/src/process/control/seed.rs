@@ -83,11 +83,17 @@ async fn image(process: &Process, images: &Arc<Images>, owner: &ProjectId) -> an
     };
     let world = &process.base.world;
     let until = world.now() + SEEDED_BY_ANOTHER_MAX;
+    let mut has_created = false;
     loop {
         let seen = process.view.revision();
         match images.get(&Viewer::CLOUD, id).await.map(|image| image.status) {
             Ok(Status::Staged(_) | Status::Active(_) | Status::Deactivated(_)) => return Ok(()),
-            Err(_) => create(images, owner, id, format).await?,
+            // It was deleted, and its id cannot be used again.
+            Err(ImageError::NotFound) if has_created => return Ok(()),
+            Err(_) => {
+                create(images, owner, id, format).await?;
+                has_created = true;
+            }
             Ok(Status::Queued) => match fill(images, id, &content).await {
                 Ok(_) | Err(IngestError::NotQueued { .. }) => {}
                 Err(error) => return Err(error.into()),

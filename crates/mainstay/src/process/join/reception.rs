@@ -14,7 +14,6 @@ use proto::join::v1::members_service_server::{MembersService, MembersServiceServ
 use release::Format;
 use rpc::tls::{Credentials, Listener};
 use rpc::{Server, Stranger, Target, peer_of};
-use servers::BY_NODE;
 use store::{Reader, View};
 use telemetry::Ring;
 use telemetry::metrics::Metrics;
@@ -22,6 +21,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use world::World;
 
+use super::holdings;
 use crate::home::{EtcdUser, Home};
 use crate::process::{etcd_users, renew};
 
@@ -288,13 +288,14 @@ impl MembersService for Reception {
         let asked = request.into_inner();
         let role: Role = asked.role.parse().map_err(Status::invalid_argument)?;
         let removal = Removal { role, name: asked.name, by, force: asked.force };
-        let on_node = |reader: &Reader<'_>| {
-            if role == Role::Agent { servers_on(reader, &removal.name) } else { Vec::new() }
+        let who = self.0.identity(role, &removal.name).to_string();
+        let holdings = |reader: &Reader<'_>| match role == Role::Agent {
+            true => holdings::of_node(reader, &removal.name),
+            false => holdings::of_image_service(reader, &self.0.directory, &who),
         };
-        let key = self.0.desk.remove(&removal, on_node).await.map_err(status)?;
+        let key = self.0.desk.remove(&removal, holdings).await.map_err(status)?;
         // A crash in between leaves tokens good that it signed, and a node that an audit misses; the same command, given again,
         // comes here again.
-        let who = self.0.identity(role, &removal.name).to_string();
         identity::keys::forget(&self.0.world, &self.0.view, &who).await.map_err(failed)?;
         if role == Role::Agent {
             nodes::retire(&self.0.view, &removal.name).await.map_err(rpc::Error::not_now)?;
@@ -306,9 +307,4 @@ impl MembersService for Reception {
 
 fn by(peer: &Identity) -> String {
     peer.to_string()
-}
-
-fn servers_on(reader: &Reader<'_>, node: &str) -> Vec<String> {
-    let keys = reader.keys_by(BY_NODE, node).map(|key| key.to_text().into_owned());
-    keys.map(|key| key.rsplit('/').next().unwrap_or_default().to_owned()).collect()
 }

@@ -34,7 +34,10 @@ struct Look {
 }
 
 pub(super) async fn hold(inner: &Inner) -> Result<wire::AuditResponse, Status> {
-    let held = confirmed(inner).await?;
+    let (look, content) = futures_util::future::join(confirmed(inner), super::content::audit(inner)).await;
+    let mut look = look?;
+    look.balance.extend(content?);
+    let held = told(look);
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     *inner.last_audit.lock() = Some(wire::LastAudit {
         at_us: inner.ring.world().wall().as_micros(),
@@ -45,10 +48,10 @@ pub(super) async fn hold(inner: &Inner) -> Result<wire::AuditResponse, Status> {
     Ok(held)
 }
 
-async fn confirmed(inner: &Inner) -> Result<wire::AuditResponse, Status> {
+async fn confirmed(inner: &Inner) -> Result<Look, Status> {
     let first = look(inner).await?;
     if first.nodes.values().all(|node| node.findings.is_empty()) {
-        return Ok(told(first));
+        return Ok(first);
     }
     let mut second = look(inner).await?;
     for (name, node) in &mut second.nodes {
@@ -61,7 +64,7 @@ async fn confirmed(inner: &Inner) -> Result<wire::AuditResponse, Status> {
             second.silent.insert(name, reason);
         }
     }
-    Ok(told(second))
+    Ok(second)
 }
 
 async fn look(inner: &Inner) -> Result<Look, Status> {

@@ -8,11 +8,13 @@ use pki::Role;
 use placement::Node;
 use proto::maintenance::v1 as wire;
 use proto::maintenance::v1::maintenance_service_server::{MaintenanceService, MaintenanceServiceServer};
+use servers::drain::{self, VolumePlan};
 use servers::emptying::{Fate, Reason, plan};
 use servers::operation::{NODE_DRAIN, NODE_FENCE, on_node};
 use servers::{Fence, Server, Servers};
 use store::{DecodeError, Reader};
 use tonic::{Request, Response, Status};
+use volumes::Volume;
 
 use super::reservations::refused;
 use super::unavailable;
@@ -45,6 +47,17 @@ fn planned(server: Server, fate: Fate) -> wire::Planned {
     wire::Planned { server: server.id.to_string(), name: server.name, fate: fate.to_owned(), why }
 }
 
+fn planned_volume(volume: Volume, plan: VolumePlan) -> wire::PlannedVolume {
+    let (plan, why) = match plan {
+        VolumePlan::Migrates => ("migration", String::new()),
+        VolumePlan::WithServer(server) => ("with-server", format!("it is attached to server {server}")),
+        VolumePlan::Busy(why) => ("busy", why),
+        VolumePlan::Stays(why) => ("stays", why),
+    };
+    let kind = volume.shelf().noun().to_owned();
+    wire::PlannedVolume { id: volume.id.to_string(), name: volume.name, kind, plan: plan.to_owned(), why }
+}
+
 fn shown(reader: &Reader<'_>, asked: &wire::PlanRequest) -> Result<Option<wire::PlanResponse>, DecodeError> {
     if reader.get::<Node>(&asked.node)?.is_none() {
         return Ok(None);
@@ -56,11 +69,14 @@ fn shown(reader: &Reader<'_>, asked: &wire::PlanRequest) -> Result<Option<wire::
         wire::Reason::FenceAnew => (NODE_FENCE, Reason::Fence { anew: true }),
     };
     let revision = reader.revision().as_u64();
-    let all = plan(reader, &asked.node, reason, if asked.since == 0 { revision } else { asked.since })?;
+    let since = if asked.since == 0 { revision } else { asked.since };
+    let all = plan(reader, &asked.node, reason, since)?;
+    let volumes = if reason == Reason::Drain { drain::plan(reader, &asked.node, since)? } else { Vec::new() };
     let is_under_way = running(reader, &on_node(kind, &asked.node)).is_some();
     let waits = is_under_way && kind == NODE_FENCE && Fence::of(reader, &asked.node)?.is_none();
     Ok(Some(wire::PlanResponse {
         servers: all.into_iter().map(|(server, _, fate)| planned(server, fate)).collect(),
+        volumes: volumes.into_iter().map(|(volume, _, plan)| planned_volume(volume, plan)).collect(),
         revision,
         is_under_way,
         waits_for: if waits { "the fence program; `mainstay work list` shows what it says" } else { "" }.to_owned(),

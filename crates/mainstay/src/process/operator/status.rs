@@ -12,7 +12,7 @@ use store::{Record, Stale};
 use telemetry::Cx;
 
 use super::trace::{ANSWER_WAIT_MAX, ASKED_AT_ONCE_MAX};
-use super::{Inner, operations};
+use super::{Inner, content, operations};
 use crate::process::RELEASE;
 
 /// Asks every process at the same time: one that is silent delays the answer by its deadline, not by one for each.
@@ -44,6 +44,8 @@ pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
     troubles.extend(room);
     troubles.extend(inner.view.peek(|reader| nodes::underlay::concerns(reader, &inner.settings)));
     troubles.extend(concerns(inner));
+    let (images_lacking, lost) = content::status(inner);
+    troubles.extend(lost);
     wire::GetStatusResponse {
         cell: inner.cell.clone(),
         release: RELEASE.to_owned(),
@@ -58,7 +60,7 @@ pub(super) async fn of(inner: &Inner) -> wire::GetStatusResponse {
         generation: inner.view.revision().generation().as_u64(),
         as_of_us: as_of_us(stale.as_ref()),
         troubles,
-        images_lacking: images_lacking(inner),
+        images_lacking,
         format: inner.view.peek(store_format::mark::level).0.number(),
         last_audit: inner.last_audit.lock().clone(),
     }
@@ -116,27 +118,6 @@ fn concerns(inner: &Inner) -> Vec<String> {
         }));
     }
     lines
-}
-
-/// Content of images that fewer hold than should, as far as this process can see.
-fn images_lacking(inner: &Inner) -> Vec<wire::LackingImage> {
-    let settings = config::Settings::defaults();
-    settings.take(inner.view.peek(config::source::document));
-    let company = images::Company {
-        there: images::exchange::there(&inner.directory),
-        copies: usize::try_from(settings.get(&config::keys::IMAGE_COPIES)).unwrap_or(usize::MAX),
-        bucket: settings.get(&config::keys::IMAGE_BUCKET).map(|bucket| bucket.to_string()),
-        ..images::Company::default()
-    };
-    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    let lacks = inner.view.peek(|reader| images::lacking(reader, &company)).into_iter();
-    let lacking = lacks.map(|lack| wire::LackingImage {
-        sha256: lack.hash.to_string(),
-        holders: lack.holders.into_iter().collect(),
-        there: count(lack.there),
-        wanted: count(lack.wanted),
-    });
-    lacking.collect()
 }
 
 async fn check(inner: &Inner, target: &Target) -> Result<health::CheckResponse, rpc::Error> {

@@ -116,6 +116,7 @@ fn volumes(reader: &Reader<'_>, moving: &Moving, state: &MoveState, txn: &mut Tx
         if volume.node != to && (volume.pool.is_some() || carried.contains(&volume.id)) {
             let claims = (volume.consumer(), moving.migration.consumer_for(volume.id));
             placement::claim::exchange(reader, claims, None, txn)?;
+            volume.zone = Some(volumes::zone::of(reader, &volume)?);
             volume.node.clone_from(&to);
             txn.replace(volume.key(), seen, volume.encode());
         }

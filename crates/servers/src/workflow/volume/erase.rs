@@ -34,6 +34,9 @@ impl Step<()> for Erase {
             return Ok(moved);
         }
         let Some(node) = volume.node else { return Ok(Advance::nothing()) };
+        if volume.pool.is_none() && !super::forget::is_there(cx, &node).await? {
+            return Ok(Advance::nothing());
+        }
         let order = Act::Erase(EraseOrder { pool: volume.pool.unwrap_or_default() });
         common::order_about(&self.0, cx, &node, volume.id.as_uuid(), order).await?.insisted()?;
         Ok(Advance::nothing())

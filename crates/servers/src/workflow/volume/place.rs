@@ -103,8 +103,9 @@ pub(in crate::workflow) fn give(
         return Ok(true);
     }
     room::take(room, &volume, node).map_err(Misplaced::Short)?;
-    let sealed = keys.seal(reader, &volume)?;
-    txn.replace(volume.key(), volume_revision, Volume { node: Some(node.name.clone()), sealed, ..volume }.encode());
+    let (sealed, zone) = (keys.seal(reader, &volume)?, Some(volumes::zone::of(reader, &volume)?));
+    let placed = Volume { node: Some(node.name.clone()), sealed, zone, ..volume };
+    txn.replace(placed.key(), volume_revision, placed.encode());
     txn.replace(attachment.key(), revision, Attachment { is_fresh: true, ..attachment }.encode());
     Ok(true)
 }

@@ -1,22 +1,73 @@
-//! Gives a volume the data of a backup in place of its own. Starts behind its point of no return: it only goes forward.
+//! Replaces the data of a volume by that of a backup.
 //!
-//! `Erase` (call): the node removes the data. `Begin` (store): the volume has no place any more, and starts from the backup when a
-//! server has it. If the backup was deleted meanwhile the volume has no data, and says so.
+//! `Verify` (call): every blob of the backup has a replica with the right checksum; otherwise the volume stays as it is. `Erase`
+//! (call): the node removes the data. `Begin` (store): the volume has no host any more, and starts from the backup at its next
+//! attachment. Version 1, which release 0.1.0 runs, lacks `Verify`.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, Step, StepCx, StepError, Workflow};
+use images::{Image, verify};
+use planted::Bug;
 use store::{DecodeError, Record, Txn};
 use volumes::{Volume, VolumeId};
 
 use super::erase::{DeleteConclusion, Erase};
+use super::upload::UploadConclusion;
 use crate::accept::backups::restored;
 use crate::fields::uuid;
-use crate::operation::{VERSION, VOLUME_RESTORE};
+use crate::operation::{RESTORE_VERIFIED, VERSION, VOLUME_RESTORE};
 use crate::workflow::Context;
 
 pub(super) fn workflow(context: &Context) -> Workflow {
+    let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Verify), Box::new(Erase(context.clone())), Box::new(Begin)];
+    Workflow::new(VOLUME_RESTORE, RESTORE_VERIFIED, 1, steps, UploadConclusion)
+}
+
+pub(super) fn first_version(context: &Context) -> Workflow {
     let steps: Vec<Box<dyn Step<()>>> = vec![Box::new(Erase(context.clone())), Box::new(Begin)];
     Workflow::new(VOLUME_RESTORE, VERSION, 0, steps, DeleteConclusion)
+}
+
+struct Verify;
+
+#[async_trait]
+impl Step<()> for Verify {
+    fn name(&self) -> &'static str {
+        "verify the backup"
+    }
+
+    fn effect(&self) -> Effect {
+        Effect::Call
+    }
+
+    async fn run(&self, cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        let backup = VolumeId::from_uuid(uuid(&super::asked(cx)?.source).map_err(StepError::refused)?);
+        let refused = |why: &str| {
+            StepError::refused(format!("backup {backup} was not restored, and the volume is unchanged: {why}"))
+        };
+        if cx.restored {
+            return Err(refused("the cloud was recovered from its own backup meanwhile"));
+        }
+        let blobs = cx.view.read(|reader| {
+            let (backup, _) = reader.get::<Volume>(&backup)?.ok_or_else(|| refused("it was deleted"))?;
+            let Some(image) = backup.backing_image() else { return Ok(Vec::new()) };
+            let (image, _) = reader.get::<Image>(&image)?.ok_or_else(|| refused("its content is missing"))?;
+            Ok::<_, StepError>(image.blobs())
+        });
+        for blob in blobs.await?? {
+            let replicas = verify::rpc::verify_blob(cx.peers.as_ref(), &cx.cx, blob, verify::UNLIMITED).await;
+            // A verification leaves nothing to undo, whatever became of the call.
+            let replicas = replicas.map_err(|error| StepError::Retry { reason: error.reason, unknown: false })?;
+            if !verify::has_good_replica(&replicas) && !planted::is(Bug::RestoresUnverified) {
+                return Err(refused("its content is missing, damaged or unreachable"));
+            }
+        }
+        super::journalled(cx).await
+    }
+
+    async fn undo(&self, _cx: &StepCx, _state: &mut ()) -> Result<Advance, StepError> {
+        Ok(Advance::nothing())
+    }
 }
 
 struct Begin;

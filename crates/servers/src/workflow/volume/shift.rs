@@ -89,7 +89,8 @@ impl Step<()> for Switch {
                 room::take(&mut room, &next, &node).map_err(StepError::refused)?;
                 txn.merge(room.finish());
             }
-            txn.replace(next.key(), revision, next.encode());
+            let zone = Some(volumes::zone::of(reader, &volume)?);
+            txn.replace(next.key(), revision, Volume { zone, ..next.clone() }.encode());
             Ok::<_, StepError>(txn)
         });
         Ok(Advance::Done(switched.await??))

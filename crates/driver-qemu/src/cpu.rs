@@ -1,0 +1,91 @@
+//! Checks that the destination of a live migration gives the guest every CPU feature that it has at the source.
+//!
+//! QEMU starts a CPU model even if the host lacks some of its features. The guest would meet missing instructions later.
+
+use driver::DriverError;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::plug::unsure;
+use crate::running::Running;
+
+/// The CPU that a running QEMU gives its guest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cpu {
+    vendor: String,
+    words: Vec<Word>,
+}
+
+/// One register of CPUID, as QEMU's property `feature-words` has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Word {
+    #[serde(rename = "cpuid-input-eax")]
+    leaf: u64,
+    #[serde(rename = "cpuid-input-ecx", default)]
+    subleaf: u64,
+    #[serde(rename = "cpuid-register")]
+    register: String,
+    features: u64,
+}
+
+impl Cpu {
+    /// What a guest with this CPU would lose on `destination`.
+    fn lost_on(&self, destination: &Cpu) -> Vec<String> {
+        let vendor = (self.vendor != destination.vendor).then(|| format!("the vendor {}", self.vendor));
+        // QEMU lists MSR features too, which have no leaf. They describe the host, and QEMU checks them itself.
+        let lost = self.words.iter().filter(|word| word.leaf != 0).filter_map(|word| {
+            let is_same = |it: &&Word| (it.leaf, it.subleaf, &it.register) == (word.leaf, word.subleaf, &word.register);
+            let bits = word.features & !destination.words.iter().filter(is_same).fold(0, |all, it| all | it.features);
+            (bits != 0).then(|| format!("CPUID {:#x}.{} {} bits {bits:#x}", word.leaf, word.subleaf, word.register))
+        });
+        vendor.into_iter().chain(lost).collect()
+    }
+}
+
+impl Running {
+    pub(crate) async fn cpu(&self) -> Result<Cpu, DriverError> {
+        Ok(Cpu { vendor: self.cpu_property("vendor").await?, words: self.cpu_property("feature-words").await? })
+    }
+
+    /// Refuses a guest that has the CPU `source` now. Release 0.1.0 does not report that: then the model must be complete here.
+    pub(crate) async fn check_cpu(&self, source: Option<&Cpu>) -> Result<(), DriverError> {
+        let unavailable: Vec<String> = self.cpu_property("unavailable-features").await?;
+        let lost = match source {
+            Some(source) => source.lost_on(&self.cpu().await?),
+            None => unavailable.clone(),
+        };
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let mut text = format!("the destination's CPU lacks features that the server uses: {}", lost.join(", "));
+        if source.is_some() && !unavailable.is_empty() {
+            text += &format!(" (unavailable there: {})", unavailable.join(", "));
+        }
+        Err(DriverError::Refused(text + "; choose another host, or migrate the server cold"))
+    }
+
+    async fn cpu_property<T: serde::de::DeserializeOwned>(&self, name: &str) -> Result<T, DriverError> {
+        let cannot = |error| unsure("cannot read the guest's CPU features", error);
+        let path = self.tell("query-cpus-fast", Value::Null).await.map_err(cannot)?[0]["qom-path"].take();
+        let value = self.tell("qom-get", json!({"path": path, "property": name})).await.map_err(cannot)?;
+        serde_json::from_value(value)
+            .map_err(|error| DriverError::Failed(format!("QEMU's CPU property {name}: {error}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cpu(vendor: &str, features: u64) -> Cpu {
+        Cpu { vendor: vendor.into(), words: vec![Word { leaf: 7, subleaf: 0, register: "EBX".into(), features }] }
+    }
+
+    #[test]
+    fn destination_needs_the_vendor_and_every_feature() {
+        let source = cpu("GenuineIntel", 0b0110);
+        assert!(source.lost_on(&cpu("GenuineIntel", 0b1110)).is_empty());
+        assert_eq!(source.lost_on(&cpu("GenuineIntel", 0b1010)), ["CPUID 0x7.0 EBX bits 0x4"]);
+        assert_eq!(source.lost_on(&cpu("AuthenticAMD", 0b0110)), ["the vendor GenuineIntel"]);
+    }
+}

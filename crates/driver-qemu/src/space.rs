@@ -1,0 +1,101 @@
+//! Disk space for large files that are written in one go: suspended memory, exports and copies.
+//!
+//! A full disk pauses every guest of the node that needs a new block. So such a file is refused beforehand, and its space stays
+//! reserved while it is written.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use driver::{DriverError, EXPORT_BYTES_MAX, ImageFormat};
+use serde::Deserialize;
+
+use crate::disk::Tools;
+use crate::guests::Guests;
+use crate::images::FREE_BYTES_MIN;
+use crate::layout::failed;
+
+/// Space that is reserved until this is dropped.
+pub(crate) struct Reservation<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The data of a disk that is about to be exported.
+#[derive(Clone, Copy)]
+pub(crate) struct Extent {
+    /// The bytes that have been written to it.
+    pub(crate) used_bytes: u64,
+    /// Its size.
+    pub(crate) virtual_bytes: u64,
+}
+
+#[derive(Deserialize)]
+struct Measured {
+    required: u64,
+}
+
+impl Guests {
+    /// Reserves `bytes` for `what`, or refuses.
+    pub(crate) fn reserve(&self, what: &str, bytes: u64) -> Result<Reservation<'_>, DriverError> {
+        let others = self.reserved_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let reservation = Reservation { total: &self.reserved_bytes, bytes };
+        if self.make_room(others.saturating_add(bytes).saturating_add(FREE_BYTES_MIN))? {
+            return Ok(reservation);
+        }
+        let (mib, free) = (bytes >> 20, FREE_BYTES_MIN >> 20);
+        Err(DriverError::Refused(format!(
+            "no space left on the node's disk: {what} needs {mib} MiB, and {free} MiB must stay free"
+        )))
+    }
+
+    /// Reserves the space for an export in `copies` files, or refuses one that no image service would accept.
+    pub(crate) fn reserve_export(
+        &self,
+        extent: Extent,
+        (format, copies): (ImageFormat, u64),
+    ) -> Result<Reservation<'_>, DriverError> {
+        match format {
+            ImageFormat::Raw | ImageFormat::Iso => check_size(extent.virtual_bytes)?,
+            ImageFormat::Qcow2 | ImageFormat::Vhd | ImageFormat::Vhdx | ImageFormat::Vdi => {
+                check_size(extent.used_bytes)?
+            }
+            // Compressed: its size is known only afterwards.
+            ImageFormat::Vmdk => {}
+        }
+        self.reserve("the export", extent.used_bytes.saturating_mul(copies))
+    }
+}
+
+impl Tools {
+    /// The extent of a qcow2 disk, with its backing file. The disk may be in use.
+    pub(crate) async fn extent(&self, disk: &Path) -> Result<Extent, DriverError> {
+        let words = ["measure", "-U", "-f", "qcow2", "-O", "qcow2", "--output=json"].map(String::from);
+        let text = self.image_tool("cannot measure the disk", words.into(), &[disk]).await?;
+        let measured: Measured =
+            serde_json::from_str(&text).map_err(|error| DriverError::Failed(format!("qemu-img measure: {error}")))?;
+        Ok(Extent { used_bytes: measured.required, virtual_bytes: self.virtual_bytes(disk).await? })
+    }
+}
+
+/// Refuses an exported file that is too large to be uploaded.
+pub(crate) fn check_exported(file: &Path) -> Result<(), DriverError> {
+    check_size(std::fs::metadata(file).map_err(|error| failed("cannot read the exported disk", &error))?.len())
+}
+
+fn check_size(bytes: u64) -> Result<(), DriverError> {
+    if bytes <= EXPORT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(DriverError::Refused(format!(
+        "the disk has {} GiB of data, and a backup, an image or a shelved server can have {} GiB: free and trim space in the \
+         guest, or use a volume snapshot",
+        bytes.div_ceil(1 << 30),
+        EXPORT_BYTES_MAX >> 30
+    )))
+}

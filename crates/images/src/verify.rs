@@ -1,0 +1,189 @@
+//! Verifies the checksums of stored blobs, and repairs a bad replica from a good one.
+//!
+//! A replica that cannot be repaired loses its record, so that nothing relies on it any more. Its file is quarantined and not
+//! removed. An object in a bucket is removed only while another replica is intact.
+
+pub mod rpc;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+use store::{Reader, Record};
+
+use crate::blobs::BlobError;
+use crate::copies::is_bucket;
+use crate::hold::{HoldError, holders_of, unconfirmed};
+use crate::holders::Object;
+use crate::image::{Image, Sha256};
+use crate::layout::BlobRef;
+use crate::others::Wanted;
+use crate::relay::relay;
+use crate::service::{BY_BLOB, Images};
+
+/// No limit on the read rate.
+pub const UNLIMITED: u64 = 0;
+/// The slowest disk or network that a verification waits for.
+const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
+/// The time for a verification beside that for its bytes.
+const OVERHEAD: Duration = Duration::from_secs(60);
+
+/// The state of a replica after its verification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// Its checksum matches.
+    Intact,
+    /// It was bad, and has been replaced.
+    Repaired,
+    /// It is bad or missing, and no good replica was found.
+    Damaged,
+}
+
+/// The results for the replicas of a blob, by holder. An error says why a replica could not be read.
+pub type Replicas = BTreeMap<String, Result<Health, String>>;
+
+/// Whether at least one replica has the right content.
+pub fn has_good_replica(replicas: &Replicas) -> bool {
+    replicas.values().any(|health| matches!(health, Ok(Health::Intact | Health::Repaired)))
+}
+
+/// The time within which one replica is read and repaired.
+pub(crate) fn time_for(blob: BlobRef, bytes_per_second: u64) -> Duration {
+    let paced = blob.size_bytes.checked_div(bytes_per_second).unwrap_or(0);
+    OVERHEAD + Duration::from_secs(paced.saturating_add(2 * (blob.size_bytes / BYTES_PER_SECOND_MIN)))
+}
+
+/// Whether a blob of `image` has no replica on record.
+pub fn is_lost(reader: &Reader<'_>, image: &Image) -> bool {
+    image.blobs().iter().any(|blob| holders_of(reader, blob.hash).is_empty())
+}
+
+/// The first blob after `last`, in the order of hashes, that an image needs.
+pub fn next_blob(reader: &Reader<'_>, last: Option<Sha256>) -> Option<BlobRef> {
+    let last = last.map(|hash| hash.to_string());
+    reader.terms_under(BY_BLOB, "", (last.as_deref(), None)).find_map(|(hash, key)| {
+        let (image, _) = Image::decode_entry(reader.entry(key)?).ok()?;
+        image.blobs().into_iter().find(|blob| blob.hash.to_string() == hash)
+    })
+}
+
+impl Images {
+    /// Verifies every replica of a blob, one after the other.
+    pub async fn verify_blob(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Replicas, HoldError> {
+        let mut replicas = Replicas::new();
+        for holder in self.view.read(|reader| holders_of(reader, blob.hash)).await? {
+            let health = self.verify_at(&holder, blob, bytes_per_second).await;
+            replicas.insert(holder, health);
+        }
+        if has_good_replica(&replicas) {
+            let damaged =
+                replicas.iter_mut().filter(|(holder, health)| is_bucket(holder) && **health == Ok(Health::Damaged));
+            for (bucket, health) in damaged {
+                *health = self.replace_object(bucket, blob).await.map_err(|error| error.to_string());
+            }
+        }
+        Ok(replicas)
+    }
+
+    /// Fails unless `holder` has a replica with the right checksum.
+    pub(crate) async fn confirm_intact(self: &Arc<Self>, holder: &str, wanted: &Wanted) -> Result<(), HoldError> {
+        let blob = BlobRef { hash: wanted.hash, size_bytes: wanted.size_bytes };
+        match self.verify_at(holder, blob, UNLIMITED).await {
+            Ok(Health::Intact | Health::Repaired) => Ok(()),
+            Ok(Health::Damaged) => Err(unconfirmed(holder, "its replica is damaged")),
+            Err(reason) => Err(unconfirmed(holder, &reason)),
+        }
+    }
+
+    async fn verify_at(self: &Arc<Self>, holder: &str, blob: BlobRef, rate: u64) -> Result<Health, String> {
+        if holder == self.among.name {
+            return self.verify_replica(blob, rate).await.map_err(|error| error.to_string());
+        }
+        if !is_bucket(holder) {
+            return self.among.others.verify(holder, blob, rate).await.map_err(|refusal| refusal.reason);
+        }
+        let bytes = relay(&self.world, &self.among.others, blob.hash, 0..blob.size_bytes, &[holder.to_owned()]);
+        match self.checksum(bytes, rate).await {
+            Ok(found) => Ok(if found == blob.hash { Health::Intact } else { Health::Damaged }),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Verifies this service's replica of a blob, and replaces it if it is bad.
+    pub async fn verify_replica(self: &Arc<Self>, blob: BlobRef, bytes_per_second: u64) -> Result<Health, HoldError> {
+        let _kept = self.keep(blob.hash);
+        let read = async { self.checksum(self.blobs.read(blob.hash, None).await?.bytes, bytes_per_second).await };
+        let unreadable = match read.await {
+            Ok(found) if found == blob.hash => return Ok(Health::Intact),
+            Ok(_) | Err(BlobError::Missing { .. }) => None,
+            Err(error) => Some(error),
+        };
+        tracing::error!(blob = %blob.hash, "a replica of a blob is damaged or missing");
+        let pulled = self.pull(&Wanted { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() }).await;
+        let _shelf = self.shelf.lock().await;
+        match (pulled, unreadable) {
+            (Ok(received), _) => {
+                if let Err(error) = self.blobs.publish(&received, blob.hash).await {
+                    self.blobs.discard(&received).await;
+                    return Err(error.into());
+                }
+                self.put_on_record(blob.hash).await.map(|()| Health::Repaired)
+            }
+            // A read error may pass, and proves nothing about the content.
+            (Err(_), Some(error)) => Err(error.into()),
+            (Err(_), None) => self.quarantine(blob.hash).await.map(|()| Health::Damaged),
+        }
+    }
+
+    /// Removes the records of this service's replicas whose files are missing or have the wrong size. The reconciler then
+    /// restores them from other replicas.
+    pub async fn check_files(&self) -> Result<(), HoldError> {
+        let shelves = self.view.read(crate::holders::Shelves::read).await?;
+        let files: BTreeMap<Sha256, u64> = self.blobs.list().await?.into_iter().collect();
+        for hash in shelves.held_by(&self.among.name) {
+            let Some(size_bytes) = shelves.named.get(&hash).filter(|size| files.get(&hash) != Some(size)) else {
+                continue;
+            };
+            let _shelf = self.shelf.lock().await;
+            if self.blobs.size(hash).await? != Some(*size_bytes) {
+                self.quarantine(hash).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The file goes first: after a crash in between, the next start removes the record. The caller holds the shelf.
+    async fn quarantine(&self, hash: Sha256) -> Result<(), HoldError> {
+        self.blobs.quarantine(hash).await?;
+        self.remove_record(hash, &[]).await
+    }
+
+    async fn replace_object(self: &Arc<Self>, bucket: &str, blob: BlobRef) -> Result<Health, HoldError> {
+        if let Some((object, _)) = self.view.read(|reader| Object::whole(reader, blob.hash, bucket)).await? {
+            self.take_out(&object).await?;
+        }
+        let wanted = Wanted { hash: blob.hash, size_bytes: blob.size_bytes, from: Vec::new() };
+        self.ask(bucket, &wanted).await.map_err(|refusal| unconfirmed(bucket, &refusal.reason))?;
+        Ok(Health::Repaired)
+    }
+
+    async fn checksum(
+        &self,
+        bytes: BoxStream<'static, Result<Bytes, BlobError>>,
+        rate: u64,
+    ) -> Result<Sha256, BlobError> {
+        let (start, mut total) = (self.world.now(), 0_u64);
+        let (mut bytes, mut digest) = (bytes.fuse(), ring::digest::Context::new(&ring::digest::SHA256));
+        while let Some(chunk) = bytes.try_next().await? {
+            digest.update(&chunk);
+            total += chunk.len() as u64;
+            if let Some(millis) = total.saturating_mul(1000).checked_div(rate) {
+                self.world.sleep(Duration::from_millis(millis).saturating_sub(self.world.now().since(start))).await;
+            }
+        }
+        Ok(Sha256::of(digest))
+    }
+}

@@ -1,0 +1,65 @@
+//! `mainstay audit --verify-data`: one call for each blob, so that an interrupted command leaves nothing running.
+
+use std::time::Duration;
+
+use proto::operator::v1 as wire;
+use proto::operator::v1::operator_service_client::OperatorServiceClient;
+use serde_json::{Value, json};
+use world::os::OsHost;
+
+use crate::cli::args::Output;
+use crate::cli::client::{Operator, call_error, coordinator};
+use crate::cli::stdout;
+use crate::home::Home;
+
+/// The coordinator sets a shorter deadline, which follows from the size of the blob.
+const BLOB_WAIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The result of a verification of all blobs.
+#[derive(Default)]
+pub(super) struct Verified {
+    blobs: u64,
+    bytes: u64,
+    repaired: Vec<String>,
+    failed: Vec<String>,
+}
+
+impl Verified {
+    /// Whether every replica has the right content now.
+    pub(super) fn is_intact(&self) -> bool {
+        self.failed.is_empty()
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({ "blobs": self.blobs, "bytes": self.bytes, "repaired": self.repaired, "failed": self.failed })
+    }
+}
+
+/// Verifies all blobs. With the table output, it prints each problem as soon as it is found.
+pub(super) fn run(home: &Home, mib_per_second: u32, output: Output) -> anyhow::Result<Verified> {
+    let print = |line: &str| match output {
+        Output::Table => stdout::write(&format!("{line}\n")).map(drop),
+        Output::Json => Ok(()),
+    };
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let world = OsHost::world(tokio::runtime::Handle::current(), &home.path("run"));
+        let (operator, target) = (Operator::of(&world, home)?, coordinator(&world, home).await?);
+        let (mut all, mut after) = (Verified::default(), String::new());
+        loop {
+            let request = wire::VerifyDataRequest { after, bytes_per_second: u64::from(mib_per_second) << 20 };
+            let mut client = OperatorServiceClient::new(operator.channel(&target, BLOB_WAIT_MAX));
+            let blob = client.verify_data(request).await.map_err(|status| call_error(&target, status))?.into_inner();
+            if blob.sha256.is_empty() {
+                break;
+            }
+            blob.repaired.iter().chain(&blob.failed).try_for_each(|line| print(line))?;
+            (all.blobs, all.bytes, after) = (all.blobs + 1, all.bytes + blob.size_bytes, blob.sha256);
+            all.repaired.extend(blob.repaired);
+            all.failed.extend(blob.failed);
+        }
+        let (blobs, mib, repaired, failed) =
+            (all.blobs, all.bytes.div_ceil(1 << 20), all.repaired.len(), all.failed.len());
+        print(&format!("blobs verified {blobs} ({mib} MiB)  replicas repaired {repaired}  failed {failed}"))?;
+        Ok(all)
+    })
+}

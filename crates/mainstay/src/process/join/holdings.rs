@@ -1,0 +1,30 @@
+//! What the removal of a member would lose.
+
+use audit::content::{describe_volume, users_of};
+use members::Holdings;
+use names::Directory;
+use servers::BY_NODE;
+use store::Reader;
+use volumes::Volume;
+use volumes::volume::BY_HOST;
+
+/// The servers of a node, and the volumes and snapshots that are on its disk or migrating to it.
+pub(super) fn of_node(reader: &Reader<'_>, node: &str) -> Holdings {
+    let keys = reader.keys_by(BY_NODE, node).map(|key| key.to_text().into_owned());
+    let hosted = reader.by::<Volume>(BY_HOST, node).flatten().map(|(volume, _)| volume);
+    let arriving =
+        servers::drain::in_flight(reader).into_iter().filter(|(it, to)| to == node && it.host() != Some(node));
+    let volumes = hosted.chain(arriving.map(|(volume, _)| volume));
+    Holdings {
+        servers: keys.map(|key| key.rsplit('/').next().unwrap_or_default().to_owned()).collect(),
+        only_copies: volumes.map(|volume| describe_volume(reader, &volume)).collect(),
+    }
+}
+
+/// The images and backups whose only reachable replica is on the process `who`.
+pub(super) fn of_image_service(reader: &Reader<'_>, directory: &Directory, who: &str) -> Holdings {
+    let company = images::Company { there: images::exchange::there(directory), ..images::Company::default() };
+    let users = users_of(reader, &images::copies::only_on(reader, &company, who));
+    let users: std::collections::BTreeSet<String> = users.into_values().flatten().collect();
+    Holdings { servers: Vec::new(), only_copies: users.into_iter().collect() }
+}

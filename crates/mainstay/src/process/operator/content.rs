@@ -1,0 +1,107 @@
+//! The stored content of images and backups, for `status` and `audit`: missing replicas, and verification.
+
+use std::collections::BTreeSet;
+
+use audit::content::{findings, users_of};
+use audit::{Finding, Kind};
+use futures_util::future::join_all;
+use images::verify::{self, Health};
+use images::{Lack, Sha256};
+use pki::Role;
+use proto::operator::v1 as wire;
+use store::Reader;
+use telemetry::Cx;
+use tonic::Status;
+use volumes::Volume;
+
+use super::trace::ANSWER_WAIT_MAX;
+use super::{Inner, unavailable};
+
+/// The most resources without content that `status` names.
+const NAMED_MAX: usize = 10;
+
+/// The blobs with too few replicas, as far as this process can see.
+fn lacking(inner: &Inner, reader: &Reader<'_>) -> Vec<Lack> {
+    let settings = config::Settings::defaults();
+    settings.take(config::source::document(reader));
+    let company = images::Company {
+        there: images::exchange::there(&inner.directory),
+        copies: usize::try_from(settings.get(&config::keys::IMAGE_COPIES)).unwrap_or(usize::MAX),
+        bucket: settings.get(&config::keys::IMAGE_BUCKET).map(|bucket| bucket.to_string()),
+        ..images::Company::default()
+    };
+    images::lacking(reader, &company)
+}
+
+/// The blobs with too few replicas, and one problem for each resource whose data cannot be read.
+pub(super) fn status(inner: &Inner) -> (Vec<wire::LackingImage>, Vec<String>) {
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    inner.view.peek(|reader| {
+        let lacking = lacking(inner, reader);
+        let lost = findings(reader, &lacking).into_iter().map(|it| format!("{}: {}", it.about, it.text));
+        let missing = servers::content::missing_on_hosts(reader).into_iter().map(|volume: Volume| {
+            let (named, host) = (audit::content::describe_volume(reader, &volume), volume.node.unwrap_or_default());
+            format!("{named}: its data is missing on {host}")
+        });
+        let mut problems: Vec<String> = lost.chain(missing).collect();
+        let more = problems.len().saturating_sub(NAMED_MAX);
+        problems.truncate(NAMED_MAX);
+        problems.iter_mut().for_each(|problem| *problem = format!("{problem}; {}", Kind::NoContent.next()));
+        problems
+            .extend((more > 0).then(|| format!("{more} more resources lack their data: `mainstay audit` names them")));
+        let mut users = users_of(reader, &lacking.iter().map(|lack| lack.hash).collect());
+        let shown = lacking.into_iter().map(|lack| wire::LackingImage {
+            sha256: lack.hash.to_string(),
+            used_by: users.remove(&lack.hash).unwrap_or_default().into_iter().take(NAMED_MAX).collect(),
+            holders: lack.holders.into_iter().collect(),
+            there: count(lack.there),
+            wanted: count(lack.wanted),
+        });
+        (shown.collect(), problems)
+    })
+}
+
+/// The resources whose data cannot be read, after every image service has compared its records with its files.
+pub(super) async fn audit(inner: &Inner) -> Result<Vec<Finding>, Status> {
+    let cx = Cx::root(&inner.ring, None, inner.ring.world().now() + ANSWER_WAIT_MAX);
+    let services = inner.directory.of(Role::Api);
+    let targets = services.iter().filter(|it| it.takes_calls()).filter_map(|it| it.target());
+    // A service of release 0.1.0 lacks the method; its records count as they are.
+    let checks = targets.map(|target| verify::rpc::check_files(inner.peers.channel(&target, &cx)));
+    for error in join_all(checks).await.into_iter().filter_map(Result::err) {
+        tracing::info!(%error, "an image service has not checked its files for the audit");
+    }
+    let found = inner.view.read_skipping_unreadable(|reader| findings(reader, &lacking(inner, reader)));
+    found.await.map_err(unavailable)
+}
+
+/// Verifies the first blob after the one in `request`.
+pub(super) async fn verify_next(
+    inner: &Inner,
+    cx: &Cx,
+    request: &wire::VerifyDataRequest,
+) -> Result<wire::VerifyDataResponse, Status> {
+    let after = (!request.after.is_empty()).then(|| request.after.parse::<Sha256>()).transpose();
+    let after = after.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let next = inner.view.read_skipping_unreadable(|reader| verify::next_blob(reader, after)).await;
+    let Some(blob) = next.map_err(unavailable)? else { return Ok(wire::VerifyDataResponse::default()) };
+    let replicas = verify::rpc::verify_blob(inner.peers.as_ref(), cx, blob, request.bytes_per_second).await?;
+    let (sha256, size_bytes) = (blob.hash.to_string(), blob.size_bytes);
+    let mut response = wire::VerifyDataResponse { sha256, size_bytes, ..wire::VerifyDataResponse::default() };
+    if replicas.values().all(|health| *health == Ok(Health::Intact)) {
+        return Ok(response);
+    }
+    let users = inner.view.peek(|reader| users_of(reader, &BTreeSet::from([blob.hash]))).into_values().flatten();
+    let users = users.take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+    // No users: the image was deleted during the verification.
+    for (holder, health) in replicas.into_iter().filter(|_| !users.is_empty()) {
+        let replica = format!("the replica of {users} on {holder}");
+        match health {
+            Ok(Health::Intact) => {}
+            Ok(Health::Repaired) => response.repaired.push(format!("repaired: {replica}")),
+            Ok(Health::Damaged) => response.failed.push(format!("damaged: {replica}; no good replica can be reached")),
+            Err(reason) => response.failed.push(format!("not verified: {replica}: {reason}")),
+        }
+    }
+    Ok(response)
+}

@@ -1,0 +1,60 @@
+//! Whether the data of a volume, a snapshot or a backup still exists, and which operations read it.
+
+use coordinator::Work;
+use images::Image;
+use placement::Node;
+use prost::Message;
+use proto::volume::state::v1::VolumeWork;
+use store::{Index, Reader, Record};
+use volumes::{Volume, VolumeId};
+
+use crate::operation::{BOOT, VOLUME_BACKUP, VOLUME_COPY, VOLUME_RESTORE, VOLUME_REVERT};
+
+/// The fault of a volume whose node has reported that it lacks the data.
+pub(crate) const NOT_ON_HOST: &str = "its data is missing on its host";
+
+const BY_MISSING_DATA: &str = "volume with missing data";
+
+/// Why the data of `volume` is lost, if the records show that.
+pub fn loss(reader: &Reader<'_>, volume: &Volume) -> Option<&'static str> {
+    if let Some(host) = volume.host() {
+        if volume.fault.as_deref() == Some(NOT_ON_HOST) {
+            return Some(NOT_ON_HOST);
+        }
+        let (node, _) = reader.get::<Node>(&host).ok()??;
+        return node.is_retired().then_some("its host was removed from the cloud");
+    }
+    let (image, _) = reader.get::<Image>(&volume.backing_image()?).ok()??;
+    let is_lost = image.content().is_some() && images::verify::is_lost(reader, &image);
+    is_lost.then_some("its stored content is missing or damaged")
+}
+
+/// The volumes and snapshots whose host has reported that it lacks their data.
+pub fn missing_on_hosts(reader: &Reader<'_>) -> Vec<Volume> {
+    reader.by::<Volume>(BY_MISSING_DATA, NOT_ON_HOST).flatten().map(|(volume, _)| volume).collect()
+}
+
+pub(crate) fn index() -> Index {
+    Index::new(BY_MISSING_DATA, Volume::TABLE, |_, bytes| {
+        let volume = Volume::decode(bytes).ok().filter(|volume| volume.host().is_some());
+        volume.and_then(|volume| volume.fault).filter(|fault| fault == NOT_ON_HOST).into_iter().collect()
+    })
+}
+
+/// The running operations that read the data of `source` for another volume.
+pub(crate) fn readers(reader: &Reader<'_>, source: VolumeId) -> Vec<Work> {
+    let reads = |work: &Work| match work.kind.as_str() {
+        VOLUME_COPY | VOLUME_BACKUP | VOLUME_RESTORE | VOLUME_REVERT => {
+            VolumeWork::decode(work.input.clone()).is_ok_and(|it| it.source == source.as_uuid().as_bytes().as_slice())
+        }
+        BOOT => {
+            let mut attached =
+                reader.by::<volumes::Attachment>(volumes::attachment::BY_SERVER, &work.subject).flatten();
+            attached.any(
+                |(it, _)| matches!(reader.get::<Volume>(&it.volume), Ok(Some((it, _))) if it.awaits == Some(source)),
+            )
+        }
+        _ => false,
+    };
+    reader.all::<Work>().flatten().map(|(work, _)| work).filter(reads).collect()
+}

@@ -1,0 +1,40 @@
+//! The last acknowledged content of every volume and snapshot is readable. If a fault has destroyed it, the API says `error`.
+//!
+//! The content of backups and images is named by its checksum, and checked with their blobs.
+
+use images::Image;
+use node_spec::Data;
+use servers::VolumeStatus;
+use volumes::{Attachment, Shelf, Volume};
+
+use super::{Scene, all};
+
+pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
+    let Ok(volumes) = all::<Volume>(scene.reader) else { return vec!["volumes cannot be read".to_owned()] };
+    let stale = scene.machine.stale_volumes().into_iter().filter(|id| !scene.files.damage.volumes.contains(id));
+    let stale = stale.map(|volume| format!("a guest has used volume {volume} without its acknowledged content"));
+    stale.chain(volumes.iter().filter_map(|volume| complaint(scene, volume))).collect()
+}
+
+fn complaint(scene: &Scene<'_>, volume: &Volume) -> Option<String> {
+    let (id, noun, acknowledged) = (volume.id, volume.shelf().noun(), scene.machine.acknowledged(volume.id));
+    let Some(node) = &volume.node else {
+        // A backup that was restored has replaced the content.
+        let image = volume.backing_image().and_then(|image| scene.reader.get::<Image>(&image).ok().flatten());
+        let is_destroyed = |blob: &images::BlobRef| scene.files.damage.destroyed.contains(&blob.hash);
+        let is_readable = image.is_some_and(|(image, _)| !image.blobs().iter().any(is_destroyed));
+        let is_lost = volume.shelf() == Shelf::Volumes && acknowledged > 0 && !is_readable && !volume.is_void;
+        return is_lost.then(|| format!("{noun} {id} has given up its content {acknowledged} for nothing readable"));
+    };
+    let found = scene.machine.content(node, &Data { volume: id, pool: volume.pool.clone() });
+    if found == Some(acknowledged) {
+        return None;
+    }
+    let attachment = scene.reader.get::<Attachment>(&id).ok().flatten().map(|(it, _)| it);
+    let is_error = VolumeStatus::of(scene.reader, volume, attachment.as_ref()) == VolumeStatus::Error;
+    match (scene.files.damage.volumes.contains(&id), is_error) {
+        (true, true) => None,
+        (true, false) => Some(format!("{noun} {id} was lost with the disk of {node}, and is not shown as error")),
+        (false, _) => Some(format!("{noun} {id} has the content {found:?} on {node}, and not {acknowledged}")),
+    }
+}

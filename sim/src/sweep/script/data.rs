@@ -1,0 +1,124 @@
+//! Stored data that is replaced, migrated or harmed. These cases run in a cell whose upgrade is finished.
+
+use std::sync::Arc;
+
+use images::{Held, Image};
+use parking_lot::Mutex;
+use volumes::{Shelf, Volume};
+
+use super::create::create;
+use super::disks::{self, Ask};
+use super::{asked, cx, delete};
+use crate::cell::Cell;
+use crate::churn::Oracle;
+use crate::content::{self, records};
+use crate::sweep::trial;
+
+/// A case about data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Data {
+    /// A backup is verified and restored.
+    RestoreVerified,
+    /// The only replica of that backup is corrupt.
+    RestoreCorrupt,
+    /// It is lost.
+    RestoreLost,
+    /// A node with a detached volume and its snapshot is drained.
+    Drain,
+    /// That node loses its disk.
+    LostDisk,
+    /// A server is deleted whose volume was to be deleted with it, and has a snapshot.
+    DeleteWithSnapshot,
+}
+
+impl Data {
+    pub(super) const ALL: [Data; 6] = [
+        Data::RestoreVerified,
+        Data::RestoreCorrupt,
+        Data::RestoreLost,
+        Data::Drain,
+        Data::LostDisk,
+        Data::DeleteWithSnapshot,
+    ];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Data::RestoreVerified => "restore-verified",
+            Data::RestoreCorrupt => "restore-corrupt",
+            Data::RestoreLost => "restore-lost",
+            Data::Drain => "drain-volumes",
+            Data::LostDisk => "lost-disk",
+            Data::DeleteWithSnapshot => "delete-with-snapshot",
+        }
+    }
+
+    pub(super) async fn prepare(self, cell: &Cell, oracle: &Mutex<Oracle>) {
+        create(cell, oracle, "it").await;
+        disks::make(cell).await;
+        let requests: &[Ask] = match self {
+            Data::RestoreVerified | Data::RestoreCorrupt | Data::RestoreLost => {
+                &[Ask::Attach, Ask::BackUp, Ask::Detach]
+            }
+            Data::Drain | Data::LostDisk => &[Ask::Attach, Ask::Snapshot, Ask::Detach],
+            Data::DeleteWithSnapshot => &[Ask::AttachForGood, Ask::Snapshot],
+        };
+        for request in requests {
+            let _checked_at_the_end = trial::ends(cell).await;
+            disks::ask(cell, oracle, *request).await;
+        }
+        let _checked_at_the_end = trial::ends(cell).await;
+        let finished = cell.ask(|control| {
+            Box::pin(async move {
+                upgrade::finish(control.ring.world(), control.servers.view(), &control.directory, &[]).await
+            })
+        });
+        cell.exec.note("operator", "upgrade", &format!("{:?}", finished.await));
+        match self {
+            Data::RestoreCorrupt | Data::RestoreLost => destroy_backup(cell, self == Data::RestoreLost).await,
+            Data::Drain => delete(cell, oracle).await,
+            Data::RestoreVerified | Data::LostDisk | Data::DeleteWithSnapshot => {}
+        }
+    }
+
+    pub(super) async fn act(self, cell: &Arc<Cell>, oracle: &Mutex<Oracle>) {
+        let host = records::<Volume>(cell).into_iter().find_map(|volume| volume.node).unwrap_or_default();
+        match self {
+            Data::RestoreVerified | Data::RestoreCorrupt | Data::RestoreLost => {
+                disks::ask(cell, oracle, Ask::Restore).await
+            }
+            Data::Drain => {
+                let drain = cell.ask(|control| {
+                    Box::pin(async move { control.servers.drain(&cx(&control, "req-drain"), &host, 2).await })
+                });
+                cell.exec.note("operator", "drain", &format!("{:?}", asked(&drain.await)));
+            }
+            Data::LostDisk => content::lose_disk(cell, &host),
+            Data::DeleteWithSnapshot => delete(cell, oracle).await,
+        }
+    }
+
+    pub(super) fn missed(self, cell: &Cell) -> Option<String> {
+        let all = records::<Volume>(cell);
+        let volume = all.iter().find(|it| it.shelf() == Shelf::Volumes);
+        let is_enabled =
+            |host: &str| records::<placement::Node>(cell).iter().any(|it| it.name == host && it.disabled.is_none());
+        let is_done = volume.is_some_and(|volume| match self {
+            Data::RestoreVerified => disks::is_so(cell, Ask::Restore),
+            Data::RestoreCorrupt | Data::RestoreLost => volume.node.is_some() && volume.fault.is_some(),
+            Data::Drain => all.iter().all(|it| it.host().is_some_and(is_enabled)),
+            Data::LostDisk => all.iter().all(|it| it.fault.is_some()),
+            Data::DeleteWithSnapshot => volume.node.is_some(),
+        });
+        let has_content = volume.is_some_and(|volume| cell.machine.acknowledged(volume.id) > 0);
+        (!is_done || !has_content).then(|| format!("the volumes are not as expected: {all:?}"))
+    }
+}
+
+async fn destroy_backup(cell: &Cell, removes: bool) {
+    let backups = records::<Image>(cell).into_iter().filter(images::needed::is_kept);
+    let blobs: Vec<_> = backups.flat_map(|image| image.blobs()).map(|blob| blob.hash).collect();
+    cell.damage.lock().destroyed.extend(&blobs);
+    for replica in records::<Held>(cell).iter().filter(|it| blobs.contains(&it.hash)) {
+        content::harm_replica(cell, replica, removes).await;
+    }
+}

@@ -1,0 +1,234 @@
+//! No request, command or lost file destroys a tenant's data unnoticed.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cell_tests::{Cell, Client, Hosts, Storage, until};
+use serde_json::{Value, json};
+
+const SOON: Duration = Duration::from_secs(60);
+
+fn server(admin: &Client, name: &str, more: &Value) -> String {
+    let mut body = admin.server(name);
+    body["server"].as_object_mut().expect("an object").extend(more.as_object().cloned().unwrap_or_default());
+    let id = admin.post("/compute/v2.1/servers", &body).is(202).text("/server/id");
+    admin.reaches(&id, "ACTIVE");
+    id
+}
+
+fn on(host: &str) -> Value {
+    json!({ "availability_zone": format!("nova:{host}") })
+}
+
+/// A server that boots from a volume which is deleted with it; the server and the volume.
+fn volume_backed(admin: &Client) -> (String, String) {
+    let root = json!([{ "boot_index": 0, "uuid": admin.server("")["server"]["imageRef"], "source_type": "image",
+                        "destination_type": "volume", "volume_size": 1, "delete_on_termination": true }]);
+    let id = server(admin, "it", &json!({ "block_device_mapping_v2": root, "imageRef": "" }));
+    let volume = admin.show(&id).text("/server/os-extended-volumes:volumes_attached/0/id");
+    (id, volume)
+}
+
+/// A detached volume whose data is on the host of `server`.
+fn used_volume(storage: &Storage, server: &str, name: &str) -> String {
+    let volume = storage.create(&json!({ "size": 1, "name": name }));
+    storage.attach(server, &volume);
+    storage.detach(server, &volume);
+    volume
+}
+
+fn host_of(storage: &Storage, volume: &str) -> String {
+    storage.0.get(&format!("/volume/v3/volumes/{volume}")).is(200).text("/volume/os-vol-host-attr:host")
+}
+
+fn blobs(cell: &Cell) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(cell.path("images/blobs")).expect("the directory of blobs");
+    entries.map(|entry| entry.expect("an entry").path()).collect()
+}
+
+/// A detached volume, its backup `monday`, and the file of that backup.
+fn backed_up(cell: &Cell, storage: &Storage) -> (String, String, PathBuf) {
+    let volume = used_volume(storage, &server(&storage.0, "it", &json!({})), "data");
+    let before = blobs(cell);
+    let made = storage.post("backups", &json!({ "backup": { "volume_id": volume, "name": "monday" } }));
+    let backup = made["backup"]["id"].as_str().expect("an id").to_owned();
+    storage.becomes("backup", &backup, "available");
+    let new = blobs(cell).into_iter().filter(|file| !before.contains(file));
+    (volume, backup, new.max_by_key(|file| file.metadata().map(|it| it.len()).ok()).expect("a new blob"))
+}
+
+fn corrupt(file: &PathBuf) {
+    let mut bytes = std::fs::read(file).expect("a blob");
+    *bytes.last_mut().expect("it is not empty") ^= 1;
+    std::fs::write(file, bytes).expect("it can be written");
+}
+
+#[test]
+fn corrupt_backup_does_not_replace_the_volume() {
+    let cell = Cell::start(1);
+    let storage = Storage(cell.admin());
+    let (volume, backup, file) = backed_up(&cell, &storage);
+    let host = host_of(&storage, &volume);
+    corrupt(&file);
+    let restore = (format!("/volume/v3/backups/{backup}/restore"), json!({ "restore": { "volume_id": volume } }));
+    storage.0.post(&restore.0, &restore.1).is(202);
+    storage.becomes("backup", &backup, "error");
+    storage.becomes("volume", &volume, "error");
+    assert_eq!(host_of(&storage, &volume), host);
+    storage.0.post(&restore.0, &restore.1).is(400);
+    storage.delete("backup", &backup);
+    // The audit finds the volume's data on its node.
+    cell.audits_clean(SOON);
+}
+
+#[test]
+fn audit_and_status_name_a_backup_without_content() {
+    let cell = Cell::start(1);
+    let storage = Storage(cell.admin());
+    let (_, backup, file) = backed_up(&cell, &storage);
+    let (is_clean, said) = cell.said(&["audit", "--verify-data"]);
+    assert!(is_clean && said.contains("repaired 0  failed 0"), "{said}");
+    std::fs::remove_file(file).expect("it is there");
+    let named = format!("backup \"monday\" ({backup}) of project \"admin\"");
+    let (is_clean, said) = cell.said(&["audit"]);
+    assert!(!is_clean && said.contains(&named), "{said}");
+    let problems = cell.operator(&["status"])["troubles"].clone();
+    assert!(problems[0].as_str().is_some_and(|it| it.contains(&named)), "{problems}");
+    storage.becomes("backup", &backup, "error");
+}
+
+#[test]
+fn verify_data_finds_a_flipped_bit() {
+    let cell = Cell::start(1);
+    corrupt(&blobs(&cell)[0]);
+    let (is_clean, said) = cell.said(&["audit", "--verify-data", "--rate", "1"]);
+    assert!(!is_clean && said.contains("damaged: the replica of image \"tiny\""), "{said}");
+}
+
+#[test]
+fn drain_migrates_volumes_and_remove_waits_for_it() {
+    let mut hosts = Hosts::found();
+    for node in ["n1", "n2"] {
+        hosts.join(node, &hosts.token("first", "agent"), node);
+        hosts.agent(node, node);
+    }
+    until("both nodes are up", SOON, || {
+        let status = hosts.try_operator("first", &["status"])?;
+        if status["nodes_up"] == 2 { Ok(()) } else { Err(status.to_string()) }
+    });
+    let storage = Storage(hosts.admin("first"));
+    let (local, remote) = (server(&storage.0, "local", &on("n1")), server(&storage.0, "remote", &on("n2")));
+    let [detached, exported, carried] =
+        ["detached", "exported", "carried"].map(|name| used_volume(&storage, &local, name));
+    let snapshot = storage.snapshot(&detached);
+    storage.attach(&remote, &exported);
+    storage.attach(&local, &carried);
+    let home = hosts.home("first").display().to_string();
+    let node = |words: &[&str]| hosts.said(&[&["node"], words, &["--home", &home]].concat());
+
+    let (_, plan) = node(&["drain", "n1", "--plan"]);
+    for (id, expected) in
+        [(&detached, "migration"), (&snapshot, "migration"), (&exported, "stays"), (&carried, "with-server")]
+    {
+        assert!(plan.lines().any(|line| line.starts_with(id) && line.contains(expected)), "{id}: {plan}");
+    }
+    let (is_empty, said) = node(&["drain", "n1"]);
+    let left = said.split_once("these have not moved").unwrap_or_else(|| panic!("{said}")).1;
+    assert!(!is_empty && left.contains(&format!("server remove volume {remote} {exported}")), "{said}");
+    assert!([&detached, &snapshot, &carried].iter().all(|id| !left.contains(*id)), "{said}");
+    let (is_removed, said) = node(&["remove", "n1"]);
+    assert!(!is_removed && said.contains(&format!("volume \"exported\" ({exported})")), "{said}");
+
+    storage.detach(&remote, &exported);
+    for command in ["drain", "remove"] {
+        let (is_done, said) = node(&[command, "n1"]);
+        assert!(is_done, "{said}");
+    }
+    for volume in [&detached, &exported, &carried] {
+        assert!(host_of(&storage, volume).starts_with("n2"), "{volume}");
+    }
+    storage.post(&format!("volumes/{detached}/action"), &json!({ "revert": { "snapshot_id": snapshot } }));
+    storage.becomes("volume", &detached, "available");
+    until("the audit is clean", SOON, || hosts.try_operator("first", &["audit"]));
+
+    assert!(node(&["remove", "n2", "--force"]).0);
+    storage.becomes("volume", &detached, "error");
+}
+
+#[test]
+fn zone_of_a_volume_never_changes() {
+    let cell = Cell::start(2);
+    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    let nodes = cell.operator(&["node", "list"]);
+    for (node, zone) in nodes.as_array().expect("a list").iter().zip(["east", "west"]) {
+        let aggregate = json!({ "aggregate": { "name": zone, "availability_zone": zone } });
+        let id = admin.post("/compute/v2.1/os-aggregates", &aggregate).is(200).body["aggregate"]["id"].clone();
+        admin
+            .post(&format!("/compute/v2.1/os-aggregates/{id}/action"), &json!({ "add_host": { "host": node["name"] } }))
+            .is(200);
+    }
+    let west = server(&admin, "it", &json!({ "availability_zone": "west" }));
+    for new in [json!({ "size": 1, "availability_zone": "east" }), json!({ "size": 1 })] {
+        let volume = storage.create(&new);
+        assert_eq!(storage.becomes("volume", &volume, "available")["availability_zone"], "east");
+        storage.attach(&west, &volume);
+        assert_eq!(storage.becomes("volume", &volume, "in-use")["availability_zone"], "east");
+        storage.snapshot(&volume);
+    }
+}
+
+#[test]
+fn image_of_a_server_with_data_volumes_is_refused() {
+    let cell = Cell::start(1);
+    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    let (server, _) = volume_backed(&admin);
+    let data = storage.create(&json!({ "size": 1 }));
+    storage.attach(&server, &data);
+    let create_image = json!({ "createImage": { "name": "whole" } });
+    assert!(
+        admin
+            .post(&format!("/compute/v2.1/servers/{server}/action"), &create_image)
+            .is(400)
+            .body
+            .to_string()
+            .contains(&data)
+    );
+    assert_eq!(admin.get("/image/v2/images?name=whole").is(200).body["images"], json!([]));
+    storage.detach(&server, &data);
+    admin.act(&server, &create_image).is(202);
+}
+
+#[test]
+fn volume_with_a_snapshot_outlives_its_server() {
+    let cell = Cell::start(1);
+    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    let (server, root) = volume_backed(&admin);
+    storage.snapshot(&root);
+    admin.delete(&format!("/compute/v2.1/servers/{server}")).is(204);
+    admin.vanishes(&server);
+    storage.becomes("volume", &root, "available");
+    cell.audits_clean(SOON);
+}
+
+#[test]
+fn deleted_image_id_is_refused_also_after_a_restart() {
+    let mut cell = Cell::start(1);
+    let admin = cell.admin();
+    let id = admin.server("")["server"]["imageRef"].clone();
+    admin.delete(&format!("/image/v2/images/{}", id.as_str().expect("an id"))).is(204);
+    cell.stop();
+    cell.run();
+    let again = cell.anonymous().with_token(admin.token());
+    again.post("/image/v2/images", &json!({ "id": id, "name": "other" })).is(409);
+    assert_eq!(again.get("/image/v2/images").is(200).body["images"], json!([]));
+}
+
+#[test]
+fn raw_image_of_a_large_volume_is_refused_at_once() {
+    let cell = Cell::start(1);
+    let storage = Storage(cell.admin());
+    let volume = storage.create(&json!({ "size": 65 }));
+    let upload = json!({ "os-volume_upload_image": { "image_name": "large", "disk_format": "raw" } });
+    let refused = storage.0.post(&format!("/volume/v3/volumes/{volume}/action"), &upload).is(400);
+    assert!(refused.body.to_string().contains("64 GiB"), "{}", refused.body);
+}
