@@ -86,6 +86,21 @@ impl Ceph {
         }
     }
 
+    /// The blocklisted clients, each with the year in which its entry expires.
+    pub fn blocklist(&self) -> Vec<(String, String)> {
+        let listed = self.tool("ceph", &["osd", "blocklist", "ls"]);
+        let entries = listed.lines().filter_map(|line| line.split_once(' '));
+        entries.map(|(client, until)| (client.to_owned(), until.chars().take(4).collect())).collect()
+    }
+
+    /// Disables the exclusive lock of an image, and the features that need it.
+    pub fn disable_lock(&self, name: &str) {
+        self.tool(
+            "rbd",
+            &["feature", "disable", &format!("{POOL}/{name}"), "fast-diff", "object-map", "exclusive-lock"],
+        );
+    }
+
     /// Makes an image that belongs to nobody, or removes it.
     pub fn stray(&self, name: &str, is_there: bool) {
         let image = format!("{POOL}/{name}");

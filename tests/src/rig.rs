@@ -271,6 +271,11 @@ impl Rig {
         host.daemons().iter().for_each(|daemon| self.start(host, *daemon));
     }
 
+    /// The network of a host that was powered off works again. Its daemons stay down.
+    pub fn reconnect(&self, host: &Host) {
+        self.net.cable(&host.name(), true);
+    }
+
     /// From now on packets between `host` and all others are lost without a word.
     pub fn cut(&self, host: &Host, cut: Cut) {
         let others: Vec<_> = self.hosts().into_iter().filter(|other| other != host).collect();

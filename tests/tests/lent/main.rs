@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cell_tests::counting::Tenant;
 use cell_tests::rig::{Daemon, Rig, Shape};
-use cell_tests::{Storage, pause, until};
+use cell_tests::{Signal, Storage, pause, signal, until};
 use serde_json::json;
 
 /// Longer than a host may be away before what it has borrowed is free.
@@ -56,6 +56,22 @@ fn volume_on_one_host_serves_another_and_has_one_writer() {
     rig.all_nodes_up(&control);
     goes_on();
     println!("its own host was away, and the server waited for that");
+
+    // The NBD server's kernel acknowledges a request. Then its host loses power, and sends no reset.
+    let pid = std::process::Command::new("pgrep").args(["-f", &format!("{volume}.* -machine none")]).output();
+    let pid = String::from_utf8_lossy(&pid.expect("pgrep").stdout).trim().parse().expect("one NBD server");
+    signal(pid, Signal::STOP);
+    pause(Duration::from_secs(5));
+    rig.power_off(&n1);
+    signal(pid, Signal::KILL);
+    pause(Duration::from_secs(5));
+    let waiting = tenant.told(&b);
+    rig.power_on(&n1);
+    until("keep-alive reveals the lost connection", SETTLED_WITHIN, || {
+        if tenant.told(&b) == waiting { Err(waiting.clone()) } else { Ok(()) }
+    });
+    rig.all_nodes_up(&control);
+    println!("its host lost power during a request, and the server continued");
 
     rig.power_off(&n2);
     tenant.admin.delete(&format!("/compute/v2.1/servers/{b}/os-volume_attachments/{volume}")).is(202);

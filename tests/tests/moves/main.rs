@@ -6,7 +6,9 @@
 mod tenant;
 
 mod changes;
+mod drain;
 mod hosts;
+mod refusals;
 mod steering;
 mod storm;
 mod witness;

@@ -62,3 +62,22 @@ fn live_move_is_aborted_and_another_one_forced() {
     admin.vanishes(&it.id);
     cell.audits_clean(SOON);
 }
+
+#[test]
+fn guest_stays_when_the_destination_is_silent_for_long() {
+    let mut cell = Cell::of_guests_on(2);
+    cell.run();
+    cell.nodes_up(2);
+    let admin = cell.admin();
+    let it = Witness::start(&admin, "it", &[]);
+    let (host, said) = (it.host(), it.says());
+    let (destination, _) = stalled(&cell, &admin, &it);
+    // Longer than the source waits for progress.
+    pause(Duration::from_secs(75));
+    if !cell_tests::has_ended(destination) {
+        signal(destination, Signal::CONT);
+    }
+    assert_eq!((it.rests().as_str(), it.host()), ("ACTIVE", host));
+    it.goes_on(&said);
+    cell.audits_clean(SOON);
+}

@@ -1,5 +1,8 @@
 //! Volumes in a pool of Ceph, on hosts that come and go: the data is there for whoever has the volume, and for nobody else.
 
+mod fencing;
+
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -12,15 +15,13 @@ use serde_json::{Value, json};
 /// Longer than a host may be away before its volumes are free.
 const FREE_WITHIN: Duration = Duration::from_secs(120);
 
-#[test]
-fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let number = 2 + u8::try_from(std::process::id() % 250).expect("a small number");
+/// A control host and two nodes whose volumes are in a new pool. Tests that run at once need different `offset`s.
+fn cell_with_a_pool(dir: &Path, offset: u32) -> (Rig, Ceph) {
+    let number = 2 + u8::try_from((std::process::id() + offset) % 250).expect("a small number");
     let shape = Shape { control: 1, nodes: 2, real: true, small_disks: false };
-    let mut rig = Rig::build(number, &dir.path().join("rig"), shape, &mut |line| println!("{line}"));
-    let ceph = Ceph::start(&dir.path().join("ceph"), &rig.machine().to_string());
-    let [control, n1, n2] = &rig.hosts()[..] else { panic!("three hosts") };
-    let (control, n1, n2) = (control.clone(), n1.clone(), n2.clone());
+    let rig = Rig::build(number, &dir.join("rig"), shape, &mut |line| println!("{line}"));
+    let ceph = Ceph::start(&dir.join("ceph"), &rig.machine().to_string());
+    let [control, n1, n2] = rig.hosts().try_into().expect("three hosts");
     for node in [&n1, &n2] {
         let enter = rig.enter(node);
         let bind = Command::new(&enter[0])
@@ -33,6 +34,14 @@ fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
     }
     rig.command(&control, &["config", "set", "volume.pools", POOL]).expect("a key of nodes");
     rig.command(&control, &["config", "set", "volume.pool", POOL]).expect("a key of the cell");
+    (rig, ceph)
+}
+
+#[test]
+fn volumes_in_a_pool_outlive_hosts_and_have_one_writer() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut rig, ceph) = cell_with_a_pool(dir.path(), 0);
+    let [control, n1, n2] = rig.hosts().try_into().expect("three hosts");
     let admin = rig.admin(&control);
     let tenant = Tenant { storage: Storage(admin.clone()), admin };
     let storage = &tenant.storage;

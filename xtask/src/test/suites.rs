@@ -24,6 +24,7 @@ pub(super) const TARGETS: &[&str] = &[
     "rig",
     "networks",
     "moves",
+    "large_migration",
     "lent",
     "pools",
     "buckets",
@@ -58,6 +59,7 @@ const SUITES: &[(&str, &str, Run)] = &[
     ("hosts", "a cell of many hosts that loses each part", || tests(&["rig"])),
     ("networks", "servers on three hosts, reached from outside, on bad days", || tests(&["networks"])),
     ("moves", "servers that change and move, on hosts that are drained and fenced", moves),
+    ("large-migration", "a live migration that sends more than 70 GB", large_migration),
     ("lent", "volumes on the disk of one host for servers on another, while hosts come and go", || tests(&["lent"])),
     ("pools", "volumes in a pool of Ceph, on hosts that are cut off and come back", pools),
     ("buckets", "images and backups in a bucket of S3", buckets),
@@ -164,6 +166,14 @@ fn moves() -> anyhow::Result<()> {
     tests(&["moves"])?;
     let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
     count::libtest(command.env("PATH", path).args(["test", "--workspace", "--locked", "--test", "moves"])).map(drop)
+}
+
+fn large_migration() -> anyhow::Result<()> {
+    packages::for_moves()?;
+    super::build()?;
+    let (mut command, path) = (built(), first_in_path(qemu::later()?)?);
+    let only = ["test", "--workspace", "--locked", "--test", "large_migration"];
+    count::libtest(command.env("PATH", path).args(only)).map(drop)
 }
 
 fn pools() -> anyhow::Result<()> {

@@ -1,0 +1,63 @@
+//! Migrations and suspensions that would harm a guest are refused, and the guest continues.
+
+use std::os::unix::fs::PermissionsExt;
+
+use cell_tests::Cell;
+use serde_json::json;
+
+use crate::witness::Witness;
+
+/// The reason for which the last action on a server failed.
+fn last_failure(cell: &Cell, it: &Witness) -> String {
+    let (admin, path) = (cell.admin(), format!("/compute/v2.1/servers/{}/os-instance-actions", it.id));
+    let request = admin.get(&path).is(200).text("/instanceActions/0/request_id");
+    admin.get(&format!("{path}/{request}")).is(200).body.to_string()
+}
+
+#[test]
+fn live_migration_to_a_cpu_without_a_feature_is_refused() {
+    let mut cell = Cell::of_guests_on(2);
+    // A QEMU that receives a guest lacks AES.
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let qemu = std::env::split_paths(&path).map(|dir| dir.join("qemu-system-x86_64")).find(|it| it.exists());
+    let qemu = qemu.expect("QEMU is installed");
+    let script = format!(
+        "#!/bin/bash\ncase \"$*\" in *-incoming*) set -- \"${{@/#Westmere/Westmere,aes=off}}\";; esac\nexec {} \"$@\"\n",
+        qemu.display()
+    );
+    let wrapper = cell.dir().join("qemu-system-x86_64");
+    std::fs::write(&wrapper, script).expect("the cell's directory");
+    std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).expect("the file is ours");
+    let dir = cell.dir().to_path_buf();
+    cell.search_first(&dir);
+    cell.run();
+    cell.nodes_up(2);
+    let it = Witness::start(&cell.admin(), "it", &[]);
+    let (host, said) = (it.host(), it.says());
+    it.act(&json!({ "os-migrateLive": { "host": null, "block_migration": true, "disk_over_commit": false } })).is(202);
+    assert_eq!((it.rests().as_str(), it.host()), ("ACTIVE", host));
+    let story = last_failure(&cell, &it);
+    assert!(story.contains("CPUID 0x1.0 ECX bits 0x2000000"), "{story}");
+    it.goes_on(&said);
+}
+
+#[test]
+fn suspend_and_snapshot_do_not_fill_the_disk() {
+    let mut cell = Cell::of_guests();
+    cell.give_disk(3 << 10);
+    cell.run();
+    cell.nodes_up(1);
+    let it = Witness::start(&cell.admin(), "it", &[]);
+    let said = it.says();
+    cell.disk().resize(cell.disk().used_mebibytes() + 100);
+    for (action, what) in [
+        (json!({ "suspend": null }), "the server's memory"),
+        (json!({ "createImage": { "name": "it" } }), "the export"),
+    ] {
+        it.act(&action).is(202);
+        assert_eq!(it.rests(), "ACTIVE");
+        let story = last_failure(&cell, &it);
+        assert!(story.contains(&format!("{what} needs")), "{story}");
+        it.goes_on(&said);
+    }
+}
