@@ -34,6 +34,7 @@ pub(crate) const INCOMING: &str = "inmigrate";
 const ARRIVING: &str = "arriving.json";
 /// The member of the described hardware that has the CPU.
 const CPU: &str = "cpu";
+const CPU_WAIT_MAX: Duration = Duration::from_secs(3);
 const CREDENTIALS: &str = "arrival";
 const LISTENER: &str = "arrival";
 /// Memory of a process that only receives disks.
@@ -79,8 +80,11 @@ impl Guests {
     pub(crate) async fn hardware(self: &Arc<Self>, guest: GuestId) -> Result<String, DriverError> {
         let Some(kept) = Kept::read(&self.layout.guest(guest))? else { return Ok(String::new()) };
         let mut described = json!(kept);
-        if let Some(running) = self.look(guest).await? {
-            described[CPU] = json!(running.cpu().await?);
+        // A hung QEMU must not prevent a cold migration. Without the CPU, the destination requires the complete model.
+        if let Some(running) = self.look(guest).await?
+            && let Ok(Ok(cpu)) = self.world.timeout(CPU_WAIT_MAX, running.cpu()).await
+        {
+            described[CPU] = json!(cpu);
         }
         Ok(described.to_string())
     }

@@ -63,8 +63,12 @@ fn plan_for(reader: &Reader<'_>, volume: &Volume, others: &[Node], since: u64) -
         return stays(&failed.reason);
     }
     // A snapshot follows its volume, because a revert needs both on one host.
-    if let Some((work, _)) = volume.snapshot_of.and_then(|of| running(reader, &of.to_string())) {
-        return Ok(VolumePlan::Busy(format!("{} of its volume", work.kind)));
+    if let Some(original) = volume.snapshot_of {
+        let server = reader.get::<Attachment>(&original)?.map(|(it, _)| it.server.to_string());
+        let mut subjects = [original.to_string()].into_iter().chain(server);
+        if let Some((work, _)) = subjects.find_map(|subject| running(reader, &subject)) {
+            return Ok(VolumePlan::Busy(format!("{} of {}", work.kind, work.subject)));
+        }
     }
     let room = Manifest::new(reader);
     if others.iter().any(|node| room::claim(&room, volume, node).is_ok()) {

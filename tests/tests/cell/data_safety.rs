@@ -122,6 +122,7 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
         ["detached", "exported", "carried"].map(|name| used_volume(&storage, &local, name));
     let snapshot = storage.snapshot(&detached);
     storage.attach(&remote, &exported);
+    let earlier = storage.snapshot(&carried);
     storage.attach(&local, &carried);
     let home = hosts.home("first").display().to_string();
     let node = |words: &[&str]| hosts.said(&[&["node"], words, &["--home", &home]].concat());
@@ -135,7 +136,7 @@ fn drain_migrates_volumes_and_remove_waits_for_it() {
     let (is_empty, said) = node(&["drain", "n1"]);
     let left = said.split_once("these have not moved").unwrap_or_else(|| panic!("{said}")).1;
     assert!(!is_empty && left.contains(&format!("server remove volume {remote} {exported}")), "{said}");
-    assert!([&detached, &snapshot, &carried].iter().all(|id| !left.contains(*id)), "{said}");
+    assert!([&detached, &snapshot, &carried, &earlier].iter().all(|id| !left.contains(*id)), "{said}");
     let (is_removed, said) = node(&["remove", "n1"]);
     assert!(!is_removed && said.contains(&format!("volume \"exported\" ({exported})")), "{said}");
 

@@ -1,4 +1,4 @@
-# A boot sector that enters long mode and changes every page of 6 GiB of RAM, for ever.
+# A boot sector that enters long mode and changes every page of 7 GiB of RAM, for ever.
 # The machine has RAM below 3 GiB and above 4 GiB.
 
         .code16
@@ -16,12 +16,12 @@ start:  cli
         cld
         rep stosb
         movl $0x2003, 0x1000
-        mov $0x2000, %di                # Seven page directories, from 0x8000 on.
+        mov $0x2000, %di                # Eight page directories, from 0x8000 on.
         mov $0x8003, %eax
 1:      mov %eax, (%di)
         add $0x1000, %eax
         add $8, %di
-        cmp $0x2000 + 7 * 8, %di
+        cmp $0x2000 + 8 * 8, %di
         jne 1b
         mov $0x8000, %di                # Identity mapping with pages of 2 MiB.
         mov $0x83, %eax
@@ -31,8 +31,7 @@ start:  cli
         add $0x200000, %eax
         adc $0, %edx
         add $8, %di
-        cmp $0xf000, %di
-        jne 2b
+        jnz 2b
 
         mov $0x20, %eax                 # PAE, the page tables, long mode, then protection and paging.
         mov %eax, %cr4
@@ -51,7 +50,7 @@ start:  cli
         .code64
 long:   mov $0xc0000000, %ebx
         movabs $0x100000000, %rcx
-        movabs $0x1c0000000, %rdx
+        movabs $0x200000000, %rdx
 3:      mov $0x100000, %eax
 4:      orb $1, 1(%rax)                 # Never a page of zeros, which QEMU would not send.
         incb (%rax)

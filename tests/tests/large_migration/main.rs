@@ -1,4 +1,4 @@
-//! A live migration that sends more than 70 GB. It needs QEMU 9 or later, and 14 GiB of free memory.
+//! A live migration that sends more than 70 GB. It needs QEMU 9 or later, and 16 GiB of free memory.
 
 use std::path::Path;
 use std::process::Command;
@@ -41,14 +41,14 @@ fn live_migration_of_more_than_70_gb_completes() {
     let image = admin.post("/image/v2/images", &image).is(201).text("/id");
     let (path, octets) = (format!("/image/v2/images/{image}/file"), [("content-type", "application/octet-stream")]);
     admin.send("PUT", &path, &octets, Some(&dirtying_disk(cell.dir()))).expect("an answer").is(204);
-    let flavor = json!({ "flavor": { "id": "large", "name": "large", "vcpus": 1, "ram": 6144, "disk": 1 } });
+    let flavor = json!({ "flavor": { "id": "large", "name": "large", "vcpus": 1, "ram": 7168, "disk": 1 } });
     compute(&admin, "POST", "/flavors", &flavor).is(200);
     let server = json!({ "server": { "name": "it", "imageRef": image, "flavorRef": "large", "networks": "none" } });
     let server = compute(&admin, "POST", "/servers", &server).is(202).text("/server/id");
     let source = admin.reaches(&server, "ACTIVE")["OS-EXT-SRV-ATTR:host"].clone();
     let pid = cell_tests::Machine::of(&cell.home()).process(&server);
     until("the guest uses its memory", WITHIN / 10, || match cell_tests::resident_bytes(pid) {
-        bytes if bytes > 5 << 30 => Ok(()),
+        bytes if bytes > 6 << 30 => Ok(()),
         bytes => Err(format!("{bytes} bytes")),
     });
 
